@@ -211,7 +211,7 @@ __all__ = [
 ]
 
 _MODULES = ("aio", "errors", "testing")
-_HOMES = ("raftkv.errors", "raftkv.client", "raftkv.embedded.member")
+_SOURCE_MODULES = ("raftkv.errors", "raftkv.client", "raftkv.embedded.member")
 
 
 if not TYPE_CHECKING:  # Hide this function from type checkers, which would otherwise accept every misspelt name.
@@ -222,8 +222,8 @@ if not TYPE_CHECKING:  # Hide this function from type checkers, which would othe
         if name == "__version__":
             return import_module("raftkv.version").__version__
         if name in __all__:
-            for home in _HOMES:
-                module = import_module(home)
+            for module_name in _SOURCE_MODULES:
+                module = import_module(module_name)
                 if hasattr(module, name):
                     value = globals()[name] = getattr(module, name)
                     return value

@@ -27,7 +27,7 @@ from google.protobuf.message import DecodeError
 from raftkv.errors import Code, Outcome, PeerError, RequestError, request_error
 from raftkv.pb import peer_pb2, store_pb2
 from raftkv.pb.tags import tag_of
-from raftkv.pb.varint import rare_varint, varint
+from raftkv.pb.varint import uncached_varint, varint
 from raftkv.raft import messages as m
 from raftkv.raft.types import Entry, EntryKind, Membership, NodeId, Proposal, SnapshotMeta
 
@@ -54,7 +54,7 @@ def encode_entry_parts(entry: Entry) -> tuple[bytes, bytes]:
     fields.
     """
     data = entry.data
-    head = _ENTRY_LAYOUT % (rare_varint(entry.index), varint(entry.term), varint(entry.kind), varint(len(data)))
+    head = _ENTRY_LAYOUT % (uncached_varint(entry.index), varint(entry.term), varint(entry.kind), varint(len(data)))
     if entry.membership is not None:
         head = peer_pb2.Entry(membership=_membership_to_pb(entry.membership)).SerializeToString() + head
     return head, data

@@ -82,7 +82,7 @@ class Store:
         leases, end = sender.evictable if is_evictable else sender.expiry, time.monotonic() + sender.timeout
         while True:
             # Use a cached lease, or block for a new one. The coroutines of a blocking client never suspend.
-            lease = (leases.at_hand(ttl) if keys == 1 else 0) or finished(
+            lease = (leases.take_cached(ttl) if keys == 1 else 0) or finished(
                 sender.run(lambda _: leases.take(ttl, keys=keys, timeout=sender.timeout))
             )
             try:

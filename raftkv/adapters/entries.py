@@ -18,7 +18,7 @@ from typing import Any, Final
 from raftkv.client import Client, KeyValue
 from raftkv.client.counters import Change, Write, increment_of
 from raftkv.client.threads.forwarding import finished
-from raftkv.client.ttl_leases import EARLY
+from raftkv.client.ttl_leases import EARLY_EXPIRY_FRACTION
 from raftkv.pb import store_pb2
 
 NEVER: Final = 99_999_999_999.0
@@ -42,7 +42,7 @@ class Entry:
         """The TTL for the entry's key."""
         left_s = max(0.0, self.expires_at - time.time())
         # Allow for the fraction of its TTL by which a key can expire early.
-        return None if left_s > TTL_MAX_S else math.ceil(left_s / (1 - EARLY)) + 1
+        return None if left_s > TTL_MAX_S else math.ceil(left_s / (1 - EARLY_EXPIRY_FRACTION)) + 1
 
 
 def time_bytes(at: float) -> bytes:

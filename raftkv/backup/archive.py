@@ -34,7 +34,7 @@ from google.protobuf.message import DecodeError, Message
 
 from raftkv.backup.envelope import read_keys, unwrap, wrap
 from raftkv.backup.errors import BackupError, Damage, Missing, MissingKey, Undecryptable, Unreadable
-from raftkv.backup.places import ArchiveStore, place_at
+from raftkv.backup.places import ArchiveStore, archive_store_at
 from raftkv.pb.backup_pb2 import Base, Pack, Position, Segment, Stamp, Status, Timeline
 from raftkv.system.daemon_call import DaemonCall
 
@@ -157,7 +157,7 @@ class Archive:
     @staticmethod
     def at(address: str, key_file: str = "") -> Archive:
         """Return the archive at an address, without accessing it. Raises ConfigError."""
-        return Archive(place_at(address), read_keys(Path(key_file)) if key_file else ())
+        return Archive(archive_store_at(address), read_keys(Path(key_file)) if key_file else ())
 
     def __str__(self) -> str:
         return str(self.place)

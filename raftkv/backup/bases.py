@@ -83,7 +83,7 @@ def empty_directory(path: Path) -> Path:
     return path
 
 
-class ImportWatch:
+class ImportDetector:
     """Notices that the log grows quickly. After `IMPORT_WAIT_MAX_S`, this counts as the usual load."""
 
     def __init__(self) -> None:
@@ -117,10 +117,10 @@ class BaseKeeper:
         self._board = board
         self._options = options
         self._timeline_id = self._count = 0
-        self._looked_at = self._repaired_at = self._retry_at = -math.inf
+        self._polled_at = self._repaired_at = self._retry_at = -math.inf
         self._pause_s = self._download_s = 0.0
         self._failure = ""
-        self._import = ImportWatch()
+        self._import = ImportDetector()
         self._blamed: list[str] = []
         """The members whose snapshot has failed, the most recent one last."""
 
@@ -132,7 +132,7 @@ class BaseKeeper:
             self._timeline_id, self._count = span.timeline.id, span.base_count
             board.base = span.bases[-1] if span.bases else None
             self._retry_at = -math.inf  # Without a base, no write of the new timeline can be restored.
-        if time.monotonic() - self._looked_at > POLL_INTERVAL_S:
+        if time.monotonic() - self._polled_at > POLL_INTERVAL_S:
             self._read_new_bases(span)
         self._import.sample(span.log_bytes, time.monotonic())
         confirmed = board.confirmed()
@@ -161,7 +161,7 @@ class BaseKeeper:
                 self._board.base = self._archive.base(span.timeline, self._count + 1)
                 self._board.needs_base = False
             self._count += 1
-        self._looked_at = time.monotonic()
+        self._polled_at = time.monotonic()
 
     def _why_due(self, span: Span, contact: Contact) -> str:
         base = self._board.base_of(span)
@@ -197,10 +197,10 @@ class BaseKeeper:
             base.parts = math.ceil(base.size_bytes / PART_BYTES)
             end = self._next_contact(span, base).stamp.end
             base.boot, base.uptime_s = machine_id(), time.monotonic()
-            with self._blaming(endpoint):
+            with self._recording_failure(endpoint):
                 revision = snapshot_status(self._path).summary.revision
             self._upload(span, base)
-            with self._blaming(endpoint):
+            with self._recording_failure(endpoint):
                 index = self._index_of_snapshot(span, index_min=max(span.end.index, contact.stamp.index))
             base.stamp.CopyFrom(Stamp(begin=contact.stamp.begin, end=end, index=index, revision=revision))
             self._wait_until(lambda: self._has_ended(span) or self._span_of(span).end.index >= index)
@@ -227,7 +227,7 @@ class BaseKeeper:
                 next(one for one in (preferred, *caller.in_turn(), "") if one not in self._blamed) or self._blamed[0]
             )
             whole = SnapshotFile(file)
-            with self._blaming(endpoint), caller.stream(endpoint, paths.SNAPSHOT) as stream:
+            with self._recording_failure(endpoint), caller.stream(endpoint, paths.SNAPSHOT) as stream:
                 stream.send(rpc_pb2.SnapshotRequest(allowStale=True).SerializeToString())  # Its index is checked later.
                 stream.finish()
                 while (message := stream.read()) is not None:
@@ -236,7 +236,7 @@ class BaseKeeper:
                 return endpoint, whole.finish()
 
     @contextmanager
-    def _blaming(self, endpoint: str) -> Iterator[None]:
+    def _recording_failure(self, endpoint: str) -> Iterator[None]:
         """Name the member whose snapshot fails in this context, and make the next attempt ask another one."""
         try:
             yield

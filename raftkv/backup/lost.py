@@ -152,7 +152,7 @@ def _latest_of(data_dirs: Sequence[Path], skips: Skips, scratch: Path, opened: E
             machine, entries, commit_index = copy_of_member(path, empty_directory(scratch / spare), skips)
         with ExitStack() as closer:
             closer.enter_context(closing(machine))
-            if best is not None and _are_strangers(best, machine):
+            if best is not None and _are_different_clusters(best, machine):
                 raise BackupError(f"{path} and {paths[0]} belong to different clusters")
             committed = max(0, commit_index - machine.applied_index)
             replay_entries(machine, entries[:committed])
@@ -167,7 +167,7 @@ def _latest_of(data_dirs: Sequence[Path], skips: Skips, scratch: Path, opened: E
     return _Disk(best, certain_revision, frozenset(owner.member_id for owner in owners if owner))
 
 
-def _are_strangers(one: StateMachine, other: StateMachine) -> bool:
+def _are_different_clusters(one: StateMachine, other: StateMachine) -> bool:
     """A cluster that was created again with the same flags has the same ID, but another founder."""
     founders = {one.records.lineage.founder, other.records.lineage.founder} - {0}
     return one.records.cluster_id != other.records.cluster_id or len(founders) > 1

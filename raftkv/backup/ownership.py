@@ -98,7 +98,7 @@ def sign_of_life(answer: object) -> str:
     return f"answers ({answer.message})" if is_refused or not isinstance(answer, Unavailable | DeadlineExceeded) else ""
 
 
-class ContactWatch:
+class ContactDetector:
     """Notices if the backup process of a work directory still reads from its cluster. That process has the right
     endpoints and certificates, which the operator's shell might lack.
     """

@@ -60,7 +60,7 @@ class ArchiveStore(Protocol):
         """Close the idle connections."""
 
 
-def place_at(address: str) -> ArchiveStore:
+def archive_store_at(address: str) -> ArchiveStore:
     """Return the storage with this address, without accessing it. Raises ConfigError if the address is malformed."""
     if (found := _S3.fullmatch(address)) and address.isprintable():
         return Bucket(found[1], (found[2] or "").strip("/"))
@@ -87,7 +87,7 @@ class Directory:
         with self._errors():
             _make_directory(self._root)
             if _make_directory(self._root / DRAFTS):
-                self._give(Path(DRAFTS))
+                self._give_to_owner(Path(DRAFTS))
             for draft in (self._root / DRAFTS).iterdir():
                 with suppress(FileNotFoundError):
                     if draft.stat().st_mtime < time.time() - DRAFT_AGE_MAX_S:
@@ -111,8 +111,8 @@ class Directory:
         with self._errors(), synced_draft(draft, data, 0o600):
             for parent in reversed(Path(name).parents[:-1]):
                 if _make_directory(self._root / parent):
-                    self._give(parent)
-            self._give(draft.relative_to(self._root))
+                    self._give_to_owner(parent)
+            self._give_to_owner(draft.relative_to(self._root))
             if replaces:
                 draft.replace(path)
             is_stored = replaces or link_draft(draft, path)
@@ -143,7 +143,7 @@ class Directory:
     def close(self) -> None:
         """Does nothing, because no file stays open between calls."""
 
-    def _give(self, path: Path) -> None:
+    def _give_to_owner(self, path: Path) -> None:
         """Give a new file of root to the owner of the archive, who could not read it otherwise. No link is followed."""
         if os.geteuid() or not (owner := self._root.stat()).st_uid:
             return

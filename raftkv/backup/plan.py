@@ -18,7 +18,7 @@ from raftkv.backup.archive import Archive, Progress, Span, segment_name
 from raftkv.backup.errors import BackupError, Damage
 from raftkv.backup.moments import IDLE_S, Crossing, crossings
 from raftkv.backup.replay import Replay, Target, restored
-from raftkv.backup.times import shown
+from raftkv.backup.times import format_time
 from raftkv.state.machine.skipping import NO_SKIPS, Skips
 
 SILENT_MAX_S: Final = IDLE_S + 10
@@ -105,7 +105,7 @@ def _why_unknown(found: Sequence[Crossing], later: Sequence[Span | Damage], mome
     sides = [stamp for one in found for stamp in (one.rival, one.before, one.after or next_base) if stamp is not None]
     states: dict[int, str] = {}
     for stamp in sides:
-        states.setdefault(stamp.revision, f"revision {stamp.revision} at {shown(stamp.begin)}")
+        states.setdefault(stamp.revision, f"revision {stamp.revision} at {format_time(stamp.begin)}")
     if len(found) > 1 or found[0].rival:
         why = "a clock has jumped"
     else:
@@ -113,7 +113,7 @@ def _why_unknown(found: Sequence[Crossing], later: Sequence[Span | Damage], mome
             "the backup has paused" if found[0].after or next_base else "the archive ends earlier"
         )
     return (
-        f"the state at {shown(moment)} is unknown, because {why}; for this time, the archive has only "
+        f"the state at {format_time(moment)} is unknown, because {why}; for this time, the archive has only "
         f"{', and '.join(states.values())}. Ask for a revision instead"
     )
 
@@ -164,5 +164,5 @@ def described(span: Span) -> str:
     first, last = span.bases[0].stamp, span.stamp
     return (
         f"timeline {span.number}, revisions {first.revision} to {span.last_revision}, "
-        f"from {shown(first.end + 0.001)} to {shown(max(first.end + 0.001, last.begin))}"
+        f"from {format_time(first.end + 0.001)} to {format_time(max(first.end + 0.001, last.begin))}"
     )

@@ -15,7 +15,7 @@ from pathlib import Path
 from raftkv.backup.archive import Archive, Progress, Span, segment_name
 from raftkv.backup.bases import empty_directory, open_base
 from raftkv.backup.errors import BackupError, Damage, Mismatch
-from raftkv.backup.times import is_future, shown
+from raftkv.backup.times import format_time, is_future
 from raftkv.pb.backup_pb2 import Segment, Stamp, Timeline
 from raftkv.raft.types import Entry
 from raftkv.state.machine import StateMachine
@@ -96,7 +96,7 @@ class Replay:
         if damage is not None:
             raise Damage(
                 f"{damage}; the last revision that can be reached is {self.machine.revision}, with all writes from "
-                f"before {shown(self.complete_at)}"
+                f"before {format_time(self.complete_at)}"
             )
 
     def connects(self, segment: Segment) -> bool:
@@ -120,7 +120,7 @@ class Replay:
             if self._is_compared and machine.applied_index == stamp.index and machine.revision != stamp.revision:
                 raise Mismatch(
                     f"the replay of {name} has revision {machine.revision} at entry {stamp.index}, but the cluster had "
-                    f"{stamp.revision}; the last match was at {shown(self.complete_at)}"
+                    f"{stamp.revision}; the last match was at {format_time(self.complete_at)}"
                 )
             if machine.applied_index == stamp.index and not is_future(stamp.begin):
                 self.complete_at = stamp.begin  # Also if it is earlier: the clock was wrong before, or is wrong now.

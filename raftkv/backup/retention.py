@@ -85,13 +85,13 @@ class RetentionKeeper:
         self._board = board
         self._keep_s = options.keep_s
         self._has_begun = False
-        self._looked_at = -math.inf
+        self._polled_at = -math.inf
         self._proposal = (0.0, 0.0)
         """The stored proposal, and since when this process has seen it."""
 
     def step(self) -> None:
         # The process of a cluster that was refused must not change the archive.
-        if self._board.confirmed() is None or time.monotonic() - self._looked_at < POLL_INTERVAL_S / 2:
+        if self._board.confirmed() is None or time.monotonic() - self._polled_at < POLL_INTERVAL_S / 2:
             return
         try:
             stored = stored_in(self._archive)
@@ -106,7 +106,7 @@ class RetentionKeeper:
             self._archive.renew(RETENTION)
         if wanted != stored or not self._has_begun:
             log.info("the archive keeps %s", in_words(wanted))
-        self._has_begun, self._looked_at = True, time.monotonic()
+        self._has_begun, self._polled_at = True, time.monotonic()
 
     def _wanted(self, stored: Retention | None) -> Retention | None:
         own_s, now = self._keep_s, time.monotonic()

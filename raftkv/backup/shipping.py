@@ -23,7 +23,7 @@ from raftkv.backup.board import Board, Contact, Options, log
 from raftkv.backup.errors import BackupError, Damage, Unreadable
 from raftkv.backup.moments import IDLE_S, has_set_back
 from raftkv.backup.source import Gap, OtherHistory, Source, differ, position_in
-from raftkv.backup.times import CLOCK_ERROR_MAX_S, is_future, shown
+from raftkv.backup.times import CLOCK_ERROR_MAX_S, format_time, is_future
 from raftkv.backup.work_directory import Spool, WorkDirectory
 from raftkv.pb.backup_pb2 import Position, ReadResponse, Segment, Stamp, Status, Timeline
 
@@ -53,7 +53,7 @@ class Shipper:
         self._board = board
         self._options = options
         self._spool = Spool(work, options.buffer_bytes)
-        self._looked_at = -math.inf
+        self._polled_at = -math.inf
         self._stored: Span | None = None
         """Ahead of `board.span` if another process has stored entries that this one has not received yet."""
 
@@ -88,7 +88,7 @@ class Shipper:
         text, works = "writing timeline %d of %s, after revision %d", {"task": TASK, "problem": ""}
         log.info(text, span.number, self._archive, span.stamp.revision, extra=works)
         self._board.set_problem(TASK, "")
-        self._looked_at = time.monotonic()
+        self._polled_at = time.monotonic()
         return span
 
     def receiver_after(self, span: Span) -> Receiver:
@@ -103,14 +103,14 @@ class Shipper:
         """
         archive, span = self._archive, self._stored
         assert span is not None, "the shipper is not open"
-        if time.monotonic() - self._looked_at > POLL_INTERVAL_S:
+        if time.monotonic() - self._polled_at > POLL_INTERVAL_S:
             # After a long pause, the next name might be free only because another process has deleted the segment.
             is_overtaken = archive.has(pack_name(span.number, pack_of(span.segment_count + 1)))
             if is_overtaken or archive.timeline(span.number).id != span.timeline.id:
                 raise Outdated
             if archive.has(timeline_name(span.number + 1)):
                 receiver.is_wanted = False  # The spool is still shipped, because it might fill a gap.
-            self._looked_at = time.monotonic()
+            self._polled_at = time.monotonic()
         if (segment := self._spool.first(wait_s)) is None:
             return False
         confirmed = self._board.span
@@ -173,7 +173,7 @@ class Shipper:
         except Gap as gap:
             present = self._source.present()
             self._source.read(span.timeline, present.start, span.stamp.revision)  # Another member might have responded.
-            log.warning("times from %s until now cannot be restored: %s", shown(span.stamp.begin), gap)
+            log.warning("times from %s until now cannot be restored: %s", format_time(span.stamp.begin), gap)
             first = self._board.gapped.start if span.number in self._board.gapped else span.number
             span = self._begin(present, span.number, str(gap))
             self._board.gapped = range(first, span.number + 1)

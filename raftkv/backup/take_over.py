@@ -3,7 +3,7 @@
 This is a restore that begins with the local database instead of a snapshot, so it takes seconds.
 
 `raftkv.backup.archive` defines timelines, segments, bases, stamps and `Span`. `raftkv.backup.work_directory` describes
-the spool and the standby's *note*. `Fencing` has the options for the revision bump after a restore, and `Skips` the log
+the spool and the standby's *note*. `JumpOptions` has the options for the revision bump after a restore, and `Skips` the log
 entries of `--skip-entry`.
 """
 
@@ -30,7 +30,7 @@ from raftkv.errors import CorruptionError
 from raftkv.offline.restoring import check_free, new_data_dir
 from raftkv.pb import backup_pb2
 from raftkv.pb.backup_pb2 import Position, Stamp, Timeline
-from raftkv.state.machine.jumps import Fencing
+from raftkv.state.machine.jumps import JumpOptions
 from raftkv.state.machine.skipping import Skips
 from raftkv.storage.data_dir import FORMAT_FILE
 from raftkv.system.disk import sync_directory
@@ -45,7 +45,7 @@ def take_over(
     archive: Archive | None,
     work: WorkDirectory,
     config: ServerConfig,
-    fencing: Fencing,
+    fencing: JumpOptions,
     *,
     confirm: Callable[[Stamp], None],
     progress: Progress,

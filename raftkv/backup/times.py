@@ -37,7 +37,7 @@ def parse_moment(text: str, now: float) -> float:
     except (ValueError, OverflowError):
         raise ConfigError(f'"{text}" is not a time; allowed: "2026-05-22 14:03 +02:00", or "1h30m ago"') from None
     if not 0 < moment <= now:
-        raise ConfigError(f'"{text}" is {"in the future" if moment > now else "before 1970"}; it is {shown(now)}')
+        raise ConfigError(f'"{text}" is {"in the future" if moment > now else "before 1970"}; it is {format_time(now)}')
     return moment
 
 
@@ -50,8 +50,8 @@ def _in_zone(naive: datetime, name: str, text: str) -> float:
         raise ConfigError(f'"{text}" does not exist, because the clocks were put forward at that time')
     if first < second:
         raise ConfigError(
-            f'"{text}" is ambiguous, because the clocks were put back at that time; allowed: "{shown(first)}" or '
-            f'"{shown(second)}"'
+            f'"{text}" is ambiguous, because the clocks were put back at that time; allowed: "{format_time(first)}" or '
+            f'"{format_time(second)}"'
         )
     return first
 
@@ -74,7 +74,7 @@ def is_future(moment: float) -> bool:
     return moment > time.time() + CLOCK_ERROR_MAX_S
 
 
-def shown(moment: float) -> str:
+def format_time(moment: float) -> str:
     """Return a time in UTC, rounded down to milliseconds, in a form that `parse_moment` accepts."""
     if not moment:
         return "an unknown time"

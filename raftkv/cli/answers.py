@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from raftkv.cli.clients import HALF, await_names, caller_of
+from raftkv.cli.clients import HALF_OF_NAMES, await_dns, caller_of
 from raftkv.cli.goformat import quote
 from raftkv.cli.options import Settings
 from raftkv.errors import PermissionDenied
@@ -53,7 +53,7 @@ def call_each(settings: Settings, endpoints: Sequence[str], path: str, /, **fiel
         with caller_of(settings, [endpoint]) as caller:
             return caller.call(path, **fields)
 
-    await_names(settings, endpoints, share=HALF)
+    await_dns(settings, endpoints, share=HALF_OF_NAMES)
     return ask_all(endpoints, ask)
 
 

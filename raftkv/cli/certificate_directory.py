@@ -22,7 +22,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from raftkv.errors import ConfigError
-from raftkv.net.certificates import CLOCKS_DIFFER, Pair, make_authority, replace_file
+from raftkv.net.certificates import CLOCK_SKEW, Pair, make_authority, replace_file
 from raftkv.net.pem import read_pem
 
 AUTHORITY: Final = "authority"
@@ -94,7 +94,7 @@ class CertificateDirectory:
         now = datetime.now(UTC)
         if end <= now:
             raise ConfigError(f"{folder / authority}.pem has expired on {end:%Y-%m-%d}; first run {REPLACE}")
-        owner, since = self._folder(name), now - CLOCKS_DIFFER
+        owner, since = self._folder(name), now - CLOCK_SKEW
         issued = signer.issue(name, hosts=hosts, valid_for=min(self.valid_for, end - since), since=since)
         issued.write(owner / f"{kind}.pem", owner / f"{kind}.key")
         if since + self.valid_for > end:

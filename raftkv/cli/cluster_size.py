@@ -14,7 +14,7 @@ import click
 from raftkv.cli.answers import call
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.goformat import duration
-from raftkv.cli.lazy import command, takes
+from raftkv.cli.lazy import command, positional_args
 from raftkv.cli.options import Duration, Settings, wants_json
 from raftkv.pb import paths
 
@@ -27,7 +27,7 @@ raftkv cluster-size 0                           keep no fixed number: promote me
 
 
 @command("cluster-size", examples=EXAMPLES)
-@takes("[VOTERS]", "cluster-size takes one number of voters")
+@positional_args("[VOTERS]", "cluster-size takes one number of voters")
 @click.option(
     "--replace-after",
     "replace_after_s",

@@ -15,7 +15,7 @@ from typing import Any
 import click
 
 from raftkv.cli.exits import Failure, bad_arguments
-from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.lazy import LazyGroup, positional_args
 from raftkv.cli.options import Settings, settings_of, wants_json
 
 STATUS_EXAMPLES = "raftkv data status --data-dir n1.raftkv\n"
@@ -83,7 +83,7 @@ def set_aside(ctx: click.Context, data_dir: Path) -> None:
 
 
 @data.subcommand("put-back", "Use data again that was set aside.", examples=PUT_BACK_EXAMPLES, extra="server")
-@takes("[NAME]", "data put-back takes one name")
+@positional_args("[NAME]", "data put-back takes one name")
 @_data_dir
 def put_back(ctx: click.Context, arguments: tuple[str, ...], data_dir: Path) -> None:
     """Make the data in DIR/set-aside/NAME the data of this member again, and set the current data aside.

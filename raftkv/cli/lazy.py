@@ -129,7 +129,7 @@ def command(
     return define
 
 
-def takes(usage: str, error: str = "") -> Callable[[Callable[..., None]], Callable[..., None]]:
+def positional_args(usage: str, error: str = "") -> Callable[[Callable[..., None]], Callable[..., None]]:
     """Declare the arguments of a command, which receives them as the tuple `arguments` unless `usage` is empty.
 
     Args:

@@ -1,6 +1,6 @@
 """`raftkv locks`: lists locks, semaphores and elections with their holders and waiters, and frees a holder.
 
-`MemberInfo` describes a holder or a waiter, not a member of the cluster. `kv.sender` sends the requests of a client.
+`ContenderInfo` describes a holder or a waiter, not a member of the cluster. `kv.sender` sends the requests of a client.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ import click
 
 from raftkv.cli.clients import client_of
 from raftkv.cli.exits import Failure
-from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.lazy import LazyGroup, positional_args
 from raftkv.cli.options import Settings, wants_json
 from raftkv.cli.tables import cut, echo_json, echo_table, printable
 from raftkv.errors import PermissionDenied
 
 if TYPE_CHECKING:
-    from raftkv.client.coordination.lock_listing import LockInfo, MemberInfo
+    from raftkv.client.coordination.lock_listing import ContenderInfo, LockInfo
     from raftkv.client.sending import Requester
 
 HEADINGS: Final = ("NAME", "KIND", "STATE", "PROCESS", "FOR", "LEASE", "VALUE")
@@ -43,7 +43,7 @@ locks = LazyGroup(
 
 
 @locks.subcommand("list", "List the holders, and the waiters in order.", examples=LIST_EXAMPLES)
-@takes("[PREFIX]", "locks list takes one prefix, or none for all locks")
+@positional_args("[PREFIX]", "locks list takes one prefix, or none for all locks")
 def locks_list(settings: Settings, arguments: tuple[str, ...]) -> None:
     """List locks, semaphores and elections with their holders, and their waiters in order. A free lock has no keys, and
     is not listed.
@@ -76,7 +76,7 @@ def locks_list(settings: Settings, arguments: tuple[str, ...]) -> None:
 
 
 @locks.subcommand("release", "Take a lock from its holder.", examples=RELEASE_EXAMPLES)
-@takes("NAME [LEASE]", "locks release takes the name of a lock, and optionally the lease of its holder")
+@positional_args("NAME [LEASE]", "locks release takes the name of a lock, and optionally the lease of its holder")
 def locks_release(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Take a lock, a slot or a leadership from its holder, and pass it to the first waiter. If a semaphore or a
     shared lock has several holders, LEASE must choose one.
@@ -103,7 +103,7 @@ def locks_release(settings: Settings, arguments: tuple[str, ...]) -> None:
         click.echo(f'released "{printable(lock.name)}" from {_called(holder)}')
 
 
-def _chosen(lock: LockInfo, lease: str | None = None) -> MemberInfo:
+def _chosen(lock: LockInfo, lease: str | None = None) -> ContenderInfo:
     chosen = [one for one in lock.holders if lease is None or one.lease == lease.lower().lstrip("0")]
     if len(chosen) == 1:
         return chosen[0]
@@ -111,7 +111,7 @@ def _chosen(lock: LockInfo, lease: str | None = None) -> MemberInfo:
     raise Failure(f'"{printable(lock.name)}" {problem}; allowed leases: {", ".join(one.lease for one in lock.holders)}')
 
 
-def _called(member: MemberInfo) -> str:
+def _called(member: ContenderInfo) -> str:
     return f"{printable(member.process)} (lease {member.lease})" if member.process else f"lease {member.lease}"
 
 

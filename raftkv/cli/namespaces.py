@@ -8,7 +8,7 @@ import click
 
 from raftkv.cli.options import given
 
-FOLLOWING: Final = (
+NAMESPACE_COMMANDS: Final = (
     *("put", "get", "del", "ls", "txn", "watch", "history", "revert", "export", "import"),
     *("lock", "locks", "elect", "queue", "lease grant", "lease keep-alive", "lease timetolive", "lease revoke"),
     *("bench", "check perf"),
@@ -19,7 +19,11 @@ FOLLOWING: Final = (
 def check_namespace(ctx: click.Context, command_path: str) -> None:
     """Raise UsageError if --namespace is given for a command, such as "raftkv backup run", that does not support it."""
     name = command_path.partition(" ")[2]
-    if "namespace" in given(ctx) and name not in FOLLOWING and name.partition(" ")[0] not in FOLLOWING:
+    if (
+        "namespace" in given(ctx)
+        and name not in NAMESPACE_COMMANDS
+        and name.partition(" ")[0] not in NAMESPACE_COMMANDS
+    ):
         raise click.UsageError(
-            f'"{command_path}" cannot be limited to a namespace; --namespace is allowed for: {", ".join(FOLLOWING)}'
+            f'"{command_path}" cannot be limited to a namespace; --namespace is allowed for: {", ".join(NAMESPACE_COMMANDS)}'
         )

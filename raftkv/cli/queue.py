@@ -22,7 +22,7 @@ import click
 
 from raftkv.cli.clients import client_of
 from raftkv.cli.exits import AlreadyReported, Failure, bad_arguments
-from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.lazy import LazyGroup, positional_args
 from raftkv.cli.options import Integer, OneOf, Settings, flag, wants_json
 from raftkv.cli.tables import CELL_CHARACTERS_MAX, ROWS_AT_A_TIME, cut, echo_json, echo_table, printable, text_of
 from raftkv.errors import PermissionDenied
@@ -67,7 +67,7 @@ queue = LazyGroup(
 
 
 @queue.subcommand("count", "Count the jobs of one or all queues by state.", examples=COUNT_EXAMPLES)
-@takes("[QUEUE]", "queue count takes the name of one queue, or none for all queues")
+@positional_args("[QUEUE]", "queue count takes the name of one queue, or none for all queues")
 def queue_count(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Count the jobs that are waiting, running, delayed and failed. The pause after a failure counts as a delay.
 
@@ -86,7 +86,7 @@ def queue_count(settings: Settings, arguments: tuple[str, ...]) -> None:
 
 
 @queue.subcommand("list", "List the jobs of a queue.", examples=LIST_EXAMPLES)
-@takes("QUEUE", f"queue list takes the name of one queue; {HOW_TO_FIND.format(program='raftkv')}")
+@positional_args("QUEUE", f"queue list takes the name of one queue; {HOW_TO_FIND.format(program='raftkv')}")
 @click.option("--state", type=STATE, help="List only the jobs that are waiting, running, delayed or failed.")
 @click.option("--limit", type=Integer(), default=100, show_default=True, help="Maximum number of jobs; 0: no limit.")
 def queue_list(settings: Settings, arguments: tuple[str, ...], state: JobState | None, limit: int) -> None:
@@ -111,7 +111,7 @@ def queue_list(settings: Settings, arguments: tuple[str, ...], state: JobState |
 
 
 @queue.subcommand("show", "Show a job with its value and its last error.", examples=SHOW_EXAMPLES)
-@takes("QUEUE ID", "queue show takes the name of a queue and the ID of a job")
+@positional_args("QUEUE ID", "queue show takes the name of a queue and the ID of a job")
 @click.option("--state", type=STATE, help="Show the job only if it is waiting, running, delayed or failed.")
 def queue_show(settings: Settings, arguments: tuple[str, ...], state: JobState | None) -> None:
     """Show a job with its value, and the error, time, worker and traceback of its last failure."""
@@ -134,7 +134,7 @@ def queue_show(settings: Settings, arguments: tuple[str, ...], state: JobState |
 
 
 @queue.subcommand("retry", "Return failed jobs to their queue.", examples=RETRY_EXAMPLES)
-@takes("QUEUE [ID]...", "queue retry takes the name of a queue, and the IDs of jobs or --all")
+@positional_args("QUEUE [ID]...", "queue retry takes the name of a queue, and the IDs of jobs or --all")
 @flag("--all", "is_all", help="Retry all failed jobs.")
 def queue_retry(settings: Settings, arguments: tuple[str, ...], is_all: bool) -> None:
     """Return failed jobs to their queue, with all their attempts."""
@@ -150,7 +150,7 @@ def queue_retry(settings: Settings, arguments: tuple[str, ...], is_all: bool) ->
 
 
 @queue.subcommand("delete", "Delete jobs of a queue.", examples=DELETE_EXAMPLES)
-@takes("QUEUE [ID]...", "queue delete takes the name of a queue, and the IDs of jobs, --state or both")
+@positional_args("QUEUE [ID]...", "queue delete takes the name of a queue, and the IDs of jobs, --state or both")
 @click.option("--state", type=STATE, help="Delete only waiting, running, delayed or failed jobs; without IDs, all.")
 def queue_delete(settings: Settings, arguments: tuple[str, ...], state: JobState | None) -> None:
     """Delete jobs. A running job is not interrupted, but its worker cannot finish it.
@@ -169,7 +169,7 @@ def queue_delete(settings: Settings, arguments: tuple[str, ...], state: JobState
 
 
 @queue.subcommand("schedules", "List the schedules with their last and next run.", examples=SCHEDULES_EXAMPLES)
-@takes("", "queue schedules takes no arguments")
+@positional_args("", "queue schedules takes no arguments")
 def queue_schedules(settings: Settings) -> None:
     """List the schedules of kv.every with their last and next run. A schedule without processes does not run.
 

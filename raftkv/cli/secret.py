@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 
 from raftkv.cli.exits import bad_arguments
-from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.lazy import LazyGroup, positional_args
 from raftkv.net.secret import Secret
 
 EXAMPLES = """
@@ -26,7 +26,7 @@ secret = LazyGroup("secret", help="Create and rotate the secret that closes a cl
 
 
 @secret.subcommand("create", "Write a new secret to a new file.", examples="raftkv secret create cluster.secret\n")
-@takes("FILE", "secret create needs the name of a new file, such as cluster.secret")
+@positional_args("FILE", "secret create needs the name of a new file, such as cluster.secret")
 def create(arguments: tuple[str, ...]) -> None:
     """Write a new secret to a new file, which only its owner can read.
 
@@ -44,7 +44,7 @@ def create(arguments: tuple[str, ...]) -> None:
 
 
 @secret.subcommand("add", "Begin a rotation: add a new line.", examples="raftkv secret add cluster.secret\n")
-@takes("FILE", "secret add needs the file of the cluster's secret")
+@positional_args("FILE", "secret add needs the file of the cluster's secret")
 def add(arguments: tuple[str, ...]) -> None:
     """Add a new secret to the file. Members with both lines accept the members and the logins of either."""
     present = Secret.read(arguments[0], "FILE")
@@ -55,7 +55,7 @@ def add(arguments: tuple[str, ...]) -> None:
 
 
 @secret.subcommand("retire", "End a rotation: remove the older line.", examples="raftkv secret retire cluster.secret\n")
-@takes("FILE", "secret retire needs the file of the cluster's secret")
+@positional_args("FILE", "secret retire needs the file of the cluster's secret")
 def retire(arguments: tuple[str, ...]) -> None:
     """Remove the older secret from the file. Its logins stop working at each member that restarts with the result."""
     present = Secret.read(arguments[0], "FILE")

@@ -8,7 +8,7 @@ import click
 
 from raftkv.cli.answers import call
 from raftkv.cli.exits import Exit
-from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.lazy import LazyGroup, positional_args
 from raftkv.cli.options import Settings, wants_json
 from raftkv.pb import paths
 
@@ -32,7 +32,7 @@ tie_breaker = LazyGroup(
     "Show the tie-breaker record, and which members could take over if half of the members failed.",
     examples="raftkv tie-breaker show\nraftkv tie-breaker show -w json\n",
 )
-@takes("", "tie-breaker show needs no argument")
+@positional_args("", "tie-breaker show needs no argument")
 def show(ctx: click.Context, settings: Settings) -> None:
     """Show the tie-breaker record, which members can read it, and which could take over if half of them failed.
 
@@ -56,7 +56,7 @@ def show(ctx: click.Context, settings: Settings) -> None:
     "Create a new tie-breaker record, and use it from now on.",
     examples="raftkv tie-breaker set http://10.0.0.9:2379\n",
 )
-@takes("URL", "tie-breaker set needs one URL")
+@positional_args("URL", "tie-breaker set needs one URL")
 def set_record(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Create a new tie-breaker record at URL, and use it from now on.
 
@@ -74,7 +74,7 @@ def set_record(settings: Settings, arguments: tuple[str, ...]) -> None:
     "Stop using the tie-breaker, so that the cluster needs a majority of its members again.",
     examples="raftkv tie-breaker remove\n",
 )
-@takes("", "tie-breaker remove needs no argument")
+@positional_args("", "tie-breaker remove needs no argument")
 def remove(settings: Settings) -> None:
     """Stop using the tie-breaker record. To run this command, a majority of the members must be available."""
     _send(settings, "")

@@ -85,7 +85,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
     ) -> None:
         access = Access(tuple(endpoints), tls, login, channels, prefer_leader, namespace, discover=discover)
         self.sender: AsyncSender = AsyncSender(access, timeout, limits)
-        self.op = Operations(self.sender.home.namespace)
+        self.op = Operations(self.sender.engine_provider.namespace)
 
     @property
     def endpoints(self) -> tuple[str, ...]:
@@ -431,7 +431,13 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             RequestError: the keys cannot be read.
         """
         task = MirrorTask(
-            self.sender.home, prefix, codec, self.sender.seconds(timeout), on_change, on_error, allow_stale=allow_stale
+            self.sender.engine_provider,
+            prefix,
+            codec,
+            self.sender.seconds(timeout),
+            on_change,
+            on_error,
+            allow_stale=allow_stale,
         )
         await task.start()
         return AsyncMirror(task)
@@ -461,7 +467,9 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             revision: continue after this revision; 0: begin with the current state.
             timeout: seconds for each read request, and for a server to accept the watch.
         """
-        return AsyncFollow(self, followed(key, prefix), calls.whole("revision", revision), self.sender.seconds(timeout))
+        return AsyncFollow(
+            self, followed(key, prefix), calls.checked_int("revision", revision), self.sender.seconds(timeout)
+        )
 
     def range(
         self,
@@ -625,7 +633,9 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             ConfigError: `ttl` is not a duration greater than 0.
             RequestError: the lease was not granted.
         """
-        return AsyncLease(self.sender.home, ttl, timeout=self.sender.seconds(timeout), on_lost=on_lost, renew=renew)
+        return AsyncLease(
+            self.sender.engine_provider, ttl, timeout=self.sender.seconds(timeout), on_lost=on_lost, renew=renew
+        )
 
     def register(
         self, key: Key, value: Value, *, ttl: Duration = 10, timeout: Duration | None = None
@@ -647,8 +657,10 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         Raises (when entered):
             RequestError: the key could not be stored.
         """
-        home = self.sender.home
-        return AsyncRegistration(home, Presence(home, key, value, ttl, self.sender.seconds(timeout)))
+        engine_provider = self.sender.engine_provider
+        return AsyncRegistration(
+            engine_provider, Presence(engine_provider, key, value, ttl, self.sender.seconds(timeout))
+        )
 
     async def leases(self, *, timeout: Duration | None = None) -> tuple[int, ...]:
         """Return the IDs of all leases of the store, also in a namespace."""
@@ -695,9 +707,11 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             DeadlineExceeded: the lock was not free in time.
             LeaseLost: the lease was lost during the wait.
         """
-        home, limit = self.sender.home, self.sender.timeout
-        queue = queue_of_lock(home, name, shared, timeout=limit)
-        return AsyncLock(home, name, ttl, timeout=limit, wait=timeout, lease=lease, on_lost=on_lost, queue=queue)
+        engine_provider, limit = self.sender.engine_provider, self.sender.timeout
+        queue = queue_of_lock(engine_provider, name, shared, timeout=limit)
+        return AsyncLock(
+            engine_provider, name, ttl, timeout=limit, wait=timeout, lease=lease, on_lost=on_lost, queue=queue
+        )
 
     def election(
         self, name: Key, *, ttl: Duration = 10, on_lost: Callable[[AsyncElection], object] | None = None
@@ -719,7 +733,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             ttl: seconds after which a dead leader is replaced.
             on_lost: function that is called with the election when the leadership is lost.
         """
-        return AsyncElection(self.sender.home, name, ttl, timeout=self.sender.timeout, on_lost=on_lost)
+        return AsyncElection(self.sender.engine_provider, name, ttl, timeout=self.sender.timeout, on_lost=on_lost)
 
     def leading(
         self, name: Key, *, value: Value | None = None, ttl: Duration = 10, timeout: Duration | None = None
@@ -837,11 +851,11 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         Raises (when entered):
             DeadlineExceeded: there was no free slot in time.
         """
-        home, limit, number = self.sender.home, self.sender.timeout, checked_slots(slots)
+        engine_provider, limit, number = self.sender.engine_provider, self.sender.timeout, checked_slots(slots)
 
         def make() -> AsyncLock:
-            queue = SlotQueue(home, name, number, timeout=limit)
-            return AsyncLock(home, name, ttl, timeout=limit, wait=timeout, queue=queue)
+            queue = SlotQueue(engine_provider, name, number, timeout=limit)
+            return AsyncLock(engine_provider, name, ttl, timeout=limit, wait=timeout, queue=queue)
 
         return AsyncSemaphore(name, make)
 
@@ -901,7 +915,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
     def __getitem__(self, key: Key) -> KeyReference:
         """Refer to a key in a condition, without a request: `kv["config/mode"].value == b"blue"`."""
-        return KeyReference(key, self.sender.home.namespace)
+        return KeyReference(key, self.sender.engine_provider.namespace)
 
     async def close(self) -> None:
         """Release locks and elections, and close the connections. Later calls raise `Cancelled`.
@@ -975,7 +989,7 @@ class AsyncTxn(TxnBuilder):
     """A transaction. Create it with `AsyncClient.txn`."""
 
     def __init__(self, client: SendingClient) -> None:
-        super().__init__(client.sender.home.namespace)
+        super().__init__(client.sender.engine_provider.namespace)
         self._client = client
 
     async def commit(self, *, timeout: Duration | None = None) -> TxnResult:

@@ -56,7 +56,7 @@ class Chunk:
 def chunks(rows: Rows, lease: SupportsIndex) -> Iterator[Chunk]:
     """Split rows into chunks of limited size, in order. Rows are read only when the next chunk is requested."""
     request, keys, size = rpc_pb2.TxnRequest(), set[bytes](), 0
-    lease_id = calls.whole("lease", lease)
+    lease_id = calls.checked_int("lease", lease)
     for name, value in rows.items() if isinstance(rows, Mapping) else rows:
         try:
             key, data = to_bytes(name), to_bytes(value, "value")

@@ -71,7 +71,7 @@ def to_bytes(text: object, what: str = "key") -> bytes:
     )
 
 
-def whole(name: str, number: SupportsIndex) -> int:
+def checked_int(name: str, number: SupportsIndex) -> int:
     """Check that an argument is a whole number; `name` is the name of the argument.
 
     Raises:
@@ -107,13 +107,13 @@ def span(start: Key | None, end: Key | None, prefix: Key | None) -> tuple[bytes,
 
 def put_request(key: Key, value: Value, *, lease: SupportsIndex = 0, previous: bool = False) -> rpc_pb2.PutRequest:
     """Create a put. Raises LeaseLost if `lease` is a lease object that is lost."""
-    lease_id = whole("lease", lease)
+    lease_id = checked_int("lease", lease)
     return rpc_pb2.PutRequest(key=to_bytes(key), value=to_bytes(value, "value"), lease=lease_id, prev_kv=previous)
 
 
 def get_request(key: Key, *, revision: int = 0, serializable: bool = False) -> rpc_pb2.RangeRequest:
     """Create a range request for one key."""
-    at = whole("revision", revision)
+    at = checked_int("revision", revision)
     return rpc_pb2.RangeRequest(key=to_bytes(key), revision=at, serializable=serializable)
 
 
@@ -130,7 +130,7 @@ def range_request(
     serializable: bool = False,
 ) -> rpc_pb2.RangeRequest:
     """Create a range request. `limit=None` means no limit."""
-    if limit is not None and whole("limit", limit) < 1:
+    if limit is not None and checked_int("limit", limit) < 1:
         raise ConfigError(f"limit is {limit}; it must be at least 1, or None for no limit")
     if sort not in _SORT_TARGETS:
         raise ConfigError(f"sort is {sort!r}; allowed: {', '.join(_SORT_TARGETS)}")
@@ -140,7 +140,7 @@ def range_request(
         key=first,
         range_end=last,
         limit=limit or 0,
-        revision=whole("revision", revision),
+        revision=checked_int("revision", revision),
         sort_order=rpc_pb2.RangeRequest.DESCEND if descending else ascending,
         sort_target=_SORT_TARGETS[sort],
         keys_only=keys_only,
@@ -165,7 +165,7 @@ def delete_request(
 
 def put(key: Key, value: Value, *, lease: SupportsIndex = 0, previous: bool = False) -> Operation[PutResult]:
     """Store a value."""
-    lease, key, value = whole("lease", lease), to_bytes(key), to_bytes(value, "value")
+    lease, key, value = checked_int("lease", lease), to_bytes(key), to_bytes(value, "value")
     if lease or previous or not value:
         request = put_request(key, value, lease=lease, previous=previous).SerializeToString()
         return Operation(kinds.PUT, request, put_result)
@@ -208,7 +208,7 @@ def attach(key: Key, *, lease: SupportsIndex) -> Operation[PutResult | None]:
     """Give a key another lease if the key exists, without changing its value."""
     data = to_bytes(key)
     exists = rpc_pb2.Compare(key=data, target=rpc_pb2.Compare.VERSION, result=rpc_pb2.Compare.GREATER, version=0)
-    return _put_if(exists, rpc_pb2.PutRequest(key=data, lease=whole("lease", lease), ignore_value=True))
+    return _put_if(exists, rpc_pb2.PutRequest(key=data, lease=checked_int("lease", lease), ignore_value=True))
 
 
 def _put_if(compare: rpc_pb2.Compare, put: rpc_pb2.PutRequest) -> Operation[PutResult | None]:
@@ -261,7 +261,7 @@ def txn(request: rpc_pb2.TxnRequest) -> Operation[TxnResult]:
 
 def compact(revision: int, *, physical: bool = False) -> Operation[CompactResult]:
     """Delete the history before `revision`."""
-    request = rpc_pb2.CompactionRequest(revision=whole("revision", revision), physical=physical)
+    request = rpc_pb2.CompactionRequest(revision=checked_int("revision", revision), physical=physical)
     return Operation(kinds.COMPACT, request.SerializeToString(), _compact_result)
 
 
@@ -278,7 +278,7 @@ def members(*, linearizable: bool = True) -> Operation[tuple[Member, ...]]:
 
 def hash_kv(revision: int = 0) -> Operation[HashResult]:
     """Get the hash of a member's keys and revisions up to `revision`."""
-    request = rpc_pb2.HashKVRequest(revision=whole("revision", revision))
+    request = rpc_pb2.HashKVRequest(revision=checked_int("revision", revision))
     return Operation(kinds.HASH_KV, request.SerializeToString(), _hash_result)
 
 
@@ -290,25 +290,25 @@ def add_member(peer_urls: Sequence[str], *, learner: bool) -> Operation[Member]:
 
 def remove_member(member: int) -> Operation[tuple[Member, ...]]:
     """Remove a member."""
-    request = rpc_pb2.MemberRemoveRequest(ID=whole("member", member))
+    request = rpc_pb2.MemberRemoveRequest(ID=checked_int("member", member))
     return Operation(kinds.MEMBER_REMOVE, request.SerializeToString(), _members)
 
 
 def update_member(member: int, peer_urls: Sequence[str]) -> Operation[tuple[Member, ...]]:
     """Change a member's peer URLs."""
-    request = rpc_pb2.MemberUpdateRequest(ID=whole("member", member), peerURLs=peer_urls)
+    request = rpc_pb2.MemberUpdateRequest(ID=checked_int("member", member), peerURLs=peer_urls)
     return Operation(kinds.MEMBER_UPDATE, request.SerializeToString(), _members)
 
 
 def promote_member(member: int) -> Operation[tuple[Member, ...]]:
     """Make a learner a voting member."""
-    request = rpc_pb2.MemberPromoteRequest(ID=whole("member", member))
+    request = rpc_pb2.MemberPromoteRequest(ID=checked_int("member", member))
     return Operation(kinds.MEMBER_PROMOTE, request.SerializeToString(), _members)
 
 
 def move_leader(member: int) -> Operation[None]:
     """Transfer the leadership."""
-    request = rpc_pb2.MoveLeaderRequest(targetID=whole("member", member))
+    request = rpc_pb2.MoveLeaderRequest(targetID=checked_int("member", member))
     return Operation(kinds.MOVE_LEADER, request.SerializeToString(), lambda _: None)
 
 

@@ -17,7 +17,7 @@ def is_cancelled() -> bool:
     return task is None or task.cancelling() > 0
 
 
-def take_error(task: asyncio.Future[Any]) -> None:
+def mark_error_retrieved(task: asyncio.Future[Any]) -> None:
     """Mark the exception of a task as retrieved, so that asyncio does not log it."""
     if not task.cancelled():
         task.exception()

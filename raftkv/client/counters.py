@@ -19,7 +19,7 @@ from raftkv.client.cancelling import is_cancelled
 from raftkv.client.operation import INCREMENT, Operation
 from raftkv.client.transaction import Condition, KeyReference, TxnBuilder
 from raftkv.client.transport.engine import Engine, closed_error
-from raftkv.client.transport.outcomes import too_late
+from raftkv.client.transport.outcomes import deadline_error
 from raftkv.client.ttl_leases import ExpiryLeases
 from raftkv.client.values import KeyValue, RangeResult
 from raftkv.errors import ConfigError, NotFound, Outcome
@@ -98,7 +98,9 @@ class Increment:
         """
         is_told = bool(self.sent_until) and self.sent_until - self.until < SAME_TIME_S
         if not self.counted.done() and not is_told:
-            self.counted.set_exception(too_late("earlier increments of this key were still pending", self.outcome))
+            self.counted.set_exception(
+                deadline_error("earlier increments of this key were still pending", self.outcome)
+            )
 
 
 class Counters:
@@ -110,18 +112,18 @@ class Counters:
         self._waiting: dict[CounterGroup, list[Increment]] = {}
         self._known: dict[bytes, KeyValue] = {}
 
-    async def change(self, place: CounterGroup, change: Change, timeout: float) -> KeyValue | None:
+    async def change(self, group: CounterGroup, change: Change, timeout: float) -> KeyValue | None:
         """Change a key atomically. Returns its new value and version; None if `change` has left it as it was."""
         loop = asyncio.get_running_loop()
         increment = Increment(change, loop.time() + timeout, loop.create_future())
-        waiting = self._waiting.get(place)
+        waiting = self._waiting.get(group)
         if waiting is not None:
             # Another transaction is changing the counter now. The next transaction for this counter will include this
             # increment.
             waiting.append(increment)
         else:
-            self._waiting[place] = [increment]
-            place.engine.spawn(self._count(place))
+            self._waiting[group] = [increment]
+            group.engine.spawn(self._count(group))
         timer = loop.call_at(increment.until, increment.expire)
         try:
             return await increment.counted
@@ -134,42 +136,42 @@ class Counters:
         finally:
             timer.cancel()
 
-    async def _count(self, place: CounterGroup) -> None:
+    async def _count(self, group: CounterGroup) -> None:
         """Apply the waiting changes of a group, one transaction at a time, until none is left."""
         together: list[Increment] = []
         try:
-            while any(not increment.counted.done() for increment in self._waiting[place]):
-                if pause_s := self._backoff.pause_s(place.key):
-                    left_s = min(one.until for one in self._waiting[place]) - asyncio.get_running_loop().time()
+            while any(not increment.counted.done() for increment in self._waiting[group]):
+                if pause_s := self._backoff.pause_s(group.key):
+                    left_s = min(one.until for one in self._waiting[group]) - asyncio.get_running_loop().time()
                     await asyncio.sleep(min(pause_s, left_s / 2))
-                together = [increment for increment in self._waiting[place] if not increment.counted.done()]
-                self._waiting[place] = []
+                together = [increment for increment in self._waiting[group] if not increment.counted.done()]
+                self._waiting[group] = []
                 if not together:  # Every caller has timed out during the pause.
                     break
                 until = max(increment.until for increment in together)
                 for increment in together:
                     increment.sent_until = until
                 try:
-                    results = await self._swap(place, together, until)
+                    results = await self._swap(group, together, until)
                 except Exception as error:
                     # Each caller gets its own copy, because Python attaches a traceback to an exception.
                     results = [copy(error) for _ in together]
                 for increment, result in zip(together, results, strict=True):
                     increment.settle(result)
         finally:
-            for increment in (*together, *self._waiting.pop(place)):
+            for increment in (*together, *self._waiting.pop(group)):
                 increment.counted.cancel()
             if len(self._known) > KNOWN_MAX:
                 self._known.clear()
 
-    async def _swap(self, place: CounterGroup, together: list[Increment], until: float) -> list[_Result]:
+    async def _swap(self, group: CounterGroup, together: list[Increment], until: float) -> list[_Result]:
         """Apply changes in one transaction, repeated after conflicts, and return their results."""
-        engine, key, conflicts = place.engine, place.key, 0
+        engine, key, conflicts = group.engine, group.key, 0
 
         def left_s() -> float:
             return max(0.001, until - asyncio.get_running_loop().time())
 
-        is_read = place.reads_first and key not in self._known
+        is_read = group.reads_first and key not in self._known
         known = await engine.perform(calls.get(key), left_s()) if is_read else self._known.pop(key, None)
         while True:
             new, ttl, results = _changed(key, known, together)
@@ -192,7 +194,7 @@ class Counters:
             if conflicts > 1:  # The first conflict often means only that the cached value was outdated.
                 self._backoff.lost(key)
             if asyncio.get_running_loop().time() >= until:
-                raise too_late("other clients kept changing this key")
+                raise deadline_error("other clients kept changing this key")
         if known is not None and len(known.value) <= KNOWN_BYTES_MAX:
             self._known[key] = known
         if conflicts <= 1:

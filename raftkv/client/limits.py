@@ -31,7 +31,7 @@ def timeout_until(end: float) -> float:
     return max(0.001, end - time.monotonic())
 
 
-def checked_patience(timeout: Duration | None) -> float | None:
+def checked_wait_limit(timeout: Duration | None) -> float | None:
     """Return the seconds of a wait, or raise ConfigError unless it is a duration or None."""
     if timeout is None:
         return None

@@ -14,7 +14,7 @@ from os import PathLike
 from pathlib import Path
 from typing import Final
 
-from raftkv.client.coordination.loop_tasks import outwait
+from raftkv.client.coordination.loop_tasks import wait_despite_cancellation
 from raftkv.client.operation import Kind, Operation
 from raftkv.client.sending import SendingClient
 from raftkv.client.snapshot_file import SnapshotFile, Writable, lacks_quorum, snapshot_request, written_whole
@@ -146,7 +146,7 @@ async def save_snapshot(access: Access, target: Target, timeout_s: float, *, all
     attempts += [(address, True) for address in addresses if allow_stale]
     for address, may_be_stale in attempts:
         connection = Connection(address, access)
-        connection.is_patient = True
+        connection.waits_for_password = True
         try:
             try:
                 async with asyncio.timeout(timeout_s):
@@ -168,7 +168,7 @@ async def save_snapshot(access: Access, target: Target, timeout_s: float, *, all
                     raise
                 refusals[address] = NO_QUORUM if lacks_quorum(error) else error.message
         finally:
-            await outwait(asyncio.ensure_future(connection.close()))
+            await wait_despite_cancellation(asyncio.ensure_future(connection.close()))
     raise Unavailable(cannot_connect(addresses, refusals), outcome=Outcome.NOT_APPLIED)
 
 

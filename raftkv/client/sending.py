@@ -24,9 +24,9 @@ from weakref import WeakValueDictionary
 
 from raftkv.client import calls
 from raftkv.client.backoff import Backoff
-from raftkv.client.cancelling import take_error as take_error
+from raftkv.client.cancelling import mark_error_retrieved as mark_error_retrieved
 from raftkv.client.coordination.local_mutex import Caller, Contention, this_task
-from raftkv.client.coordination.loop_tasks import AsyncHome, EngineProvider, outwait
+from raftkv.client.coordination.loop_tasks import AsyncEngineProvider, EngineProvider, wait_despite_cancellation
 from raftkv.client.counters import Change, CounterGroup, Counters, adding, increment_of
 from raftkv.client.limits import Limits, checked_timeout, timeout_until
 from raftkv.client.operation import Operation
@@ -72,7 +72,7 @@ class Sender:
 
     Attributes:
         timeout: seconds for calls without a timeout of their own.
-        home: runs background tasks on the client's event loop.
+        engine_provider: runs background tasks on the client's event loop.
         expiry: creates the leases of keys with a TTL.
         evictable: the same for keys that a full store may evict (`raftkv.pb.evictable`).
         counters: combines concurrent changes of the same key.
@@ -82,18 +82,20 @@ class Sender:
         contention: keys on which transactions have recently conflicted.
     """
 
-    home: EngineProvider
+    engine_provider: EngineProvider
 
-    def __init__(self, access: Access, timeout: Duration, limits: Limits | None, home: AsyncHome | Runner) -> None:
+    def __init__(
+        self, access: Access, timeout: Duration, limits: Limits | None, engine_provider: AsyncEngineProvider | Runner
+    ) -> None:
         self.access = access
         self.timeout = checked_timeout(timeout)
         self.limits = limits or Limits()
-        self.expiry: Final = ExpiryLeases(home)
-        self.evictable: Final = ExpiryLeases(home, is_evictable=True)
+        self.expiry: Final = ExpiryLeases(engine_provider)
+        self.evictable: Final = ExpiryLeases(engine_provider, is_evictable=True)
         self.backoff: Final = Backoff()
         self.counters: Final = Counters(self.expiry, self.backoff)
         self.schedules: Final = WeakValueDictionary[str, object]()
-        self.dispatchers: Final = home.dispatchers
+        self.dispatchers: Final = engine_provider.dispatchers
         self.seen_jobs: Final = SeenJobs()
         self.contention: Final = Contention()
 
@@ -142,7 +144,7 @@ class Sender:
     async def shared_lease(self, ttl: int, end: float) -> int:
         """Return the lease for one key with a TTL, before the monotonic time `end`."""
         try:
-            return self.expiry.at_hand(ttl) or await self.run(
+            return self.expiry.take_cached(ttl) or await self.run(
                 lambda _: self.expiry.take(ttl, timeout=timeout_until(end)), timeout_until(end)
             )
         except RequestError as error:
@@ -159,9 +161,9 @@ class Sender:
         timeout: Duration | None,
     ) -> int | None:
         """Add a number to a counter; see `AsyncClient.increment`."""
-        data, number, lease_id = calls.to_bytes(key), calls.whole("by", by), calls.whole("lease", lease)
+        data, number, lease_id = calls.to_bytes(key), calls.checked_int("by", by), calls.checked_int("lease", lease)
         lifetime, end = checked_lifetime(ttl, lease), time.monotonic() + self.seconds(timeout)
-        floor = None if least is None else calls.whole("least", least)
+        floor = None if least is None else calls.checked_int("least", least)
         if self.can_add(number, floor or 0):
             make = partial(increment_of, key=data, by=number, least=floor, lease=lease_id)
             # Most increments find their key, and need no lease for its TTL.
@@ -214,8 +216,8 @@ class AsyncSender(Sender):
         self._loop: asyncio.AbstractEventLoop | None = None
         self._is_closed = False
         self._closing: asyncio.Future[None] | None = None
-        self.home: AsyncHome = AsyncHome(self.engine, access.stored_key(b""))
-        super().__init__(access, timeout, limits, self.home)
+        self.engine_provider: AsyncEngineProvider = AsyncEngineProvider(self.engine, access.stored_key(b""))
+        super().__init__(access, timeout, limits, self.engine_provider)
 
     def send(self, operation: Operation[T], timeout: Duration | None) -> Coroutine[Any, Any, T]:
         return self.engine().perform(operation, self.seconds(timeout))
@@ -228,7 +230,7 @@ class AsyncSender(Sender):
 
     def begin(self, operation: Operation[T], seconds: float) -> Sent[T]:
         task = asyncio.create_task(self.engine().perform(operation, seconds))
-        task.add_done_callback(take_error)
+        task.add_done_callback(mark_error_retrieved)
         return task
 
     async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: Duration | None = None) -> T:
@@ -251,7 +253,7 @@ class AsyncSender(Sender):
                 raise closed_error()
             check_threads()  # gevent or eventlet might have replaced Python's threads by now.
             self._engine = Engine(self.access, self.limits)
-            self.home.go_on(self._engine)
+            self.engine_provider.go_on(self._engine)
         return self._engine
 
     def revision_now(self, key: bytes, timeout: float) -> asyncio.Future[rpc_pb2.RangeResponse] | None:
@@ -273,19 +275,19 @@ class AsyncSender(Sender):
         """Return the jobs that have not begun, and close the connections."""
         try:
             if self.dispatchers and self.is_unclosed and self._loop is asyncio.get_running_loop():
-                await outwait(asyncio.ensure_future(self.dispatchers.close()))
+                await wait_despite_cancellation(asyncio.ensure_future(self.dispatchers.close()))
         finally:
             await self._close_engine()
 
     async def _close_engine(self) -> None:
         self._is_closed = True
-        last = self.home.close()
+        last = self.engine_provider.close()
         engine, loop = self._engine, self._loop
         if engine is None or loop is None:
             return
         if loop is asyncio.get_running_loop():
             self._closing = self._closing or asyncio.ensure_future(engine.close(last))
-            await outwait(self._closing)
+            await wait_despite_cancellation(self._closing)
         elif loop.is_running():  # The event loop runs on another thread.
             await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(engine.close(last), loop))
         else:
@@ -302,7 +304,7 @@ class BlockingSender(Sender):
 
     def __init__(self, access: Access, timeout: Duration, limits: Limits | None) -> None:
         self.runner: Final = Runner(access, limits or Limits())
-        self.home = self.runner
+        self.engine_provider = self.runner
         super().__init__(access, timeout, limits, self.runner)
 
     async def send(self, operation: Operation[T], timeout: Duration | None) -> T:

@@ -32,7 +32,7 @@ from raftkv.client.scheduling.leading import leading
 from raftkv.client.scheduling.periods import Missed, Period
 from raftkv.client.scheduling.semaphore import Semaphore, SlotQueue, checked_slots
 from raftkv.client.sending import BlockingSender, SendingClient
-from raftkv.client.threads.forwarding import blocking, converted, described_by, finished, forwarded
+from raftkv.client.threads.forwarding import blocking, converted, finished, forwarded_property, with_docstring_of
 from raftkv.client.transacting import AsyncAttempt, AttemptBase, transact
 from raftkv.client.transaction import OPERATIONS, KeyReference, Operations, TxnBuilder
 from raftkv.client.transport.access import Access
@@ -60,7 +60,7 @@ class Range(Iterator[KeyValue]):
         self._inner = pages
         finished(pages._read_page())  # Otherwise, the range would show writes that its caller makes after the call.
 
-    revision: Final[int] = forwarded(AsyncRange.revision)
+    revision: Final[int] = forwarded_property(AsyncRange.revision)
 
     def __repr__(self) -> str:
         return repr(self._inner).replace("use `async for`", "iterate over it")
@@ -76,7 +76,7 @@ class Txn(TxnBuilder):
     """A transaction. Create it with `Client.txn`."""
 
     def __init__(self, client: SendingClient) -> None:
-        super().__init__(client.sender.home.namespace)
+        super().__init__(client.sender.engine_provider.namespace)
         self._client = client
 
     commit = blocking(AsyncTxn.commit)
@@ -120,7 +120,7 @@ class Client(Closing):
     ) -> None:
         access = Access(tuple(endpoints), tls, login, channels, prefer_leader, namespace, discover=discover)
         self.sender = BlockingSender(access, timeout, limits)
-        self.op = Operations(self.sender.home.namespace)
+        self.op = Operations(self.sender.engine_provider.namespace)
         self._closed = False
 
     @property
@@ -157,7 +157,7 @@ class Client(Closing):
     def __contains__(self, key: Key) -> bool:
         return self.exists(key)
 
-    @described_by(AsyncClient.transact)
+    @with_docstring_of(AsyncClient.transact)
     def transact(self, function: Callable[[Attempt], T], *, timeout: Duration | None = None) -> T:
         result: T = finished(transact(self.sender, Attempt, function, timeout))
         return result
@@ -206,7 +206,7 @@ class Client(Closing):
         allow_stale: bool = False,
         timeout: Duration | None = None,
     ) -> Mirror[Any]: ...
-    @described_by(AsyncClient.mirror)
+    @with_docstring_of(AsyncClient.mirror)
     def mirror(
         self,
         prefix: Key,
@@ -222,7 +222,7 @@ class Client(Closing):
             mirror_in_thread(self.sender.runner, prefix, codec, seconds, on_change, on_error, allow_stale=allow_stale)
         )
 
-    @described_by(AsyncClient.follow)
+    @with_docstring_of(AsyncClient.follow)
     def follow(
         self,
         key: Key | None = None,
@@ -231,9 +231,11 @@ class Client(Closing):
         revision: int = 0,
         timeout: Duration | None = None,
     ) -> Follow:
-        return Follow(self, followed(key, prefix), calls.whole("revision", revision), self.sender.seconds(timeout))
+        return Follow(
+            self, followed(key, prefix), calls.checked_int("revision", revision), self.sender.seconds(timeout)
+        )
 
-    @described_by(AsyncClient.watch)
+    @with_docstring_of(AsyncClient.watch)
     def watch(
         self,
         key: Key | None = None,
@@ -250,7 +252,7 @@ class Client(Closing):
         cursor = WatchCursor(request, progress=progress, history=self.sender.access.cluster.history)
         return self._kept(Watch(self.sender.runner, cursor, self.sender.seconds(timeout)))
 
-    @described_by(AsyncClient.lease)
+    @with_docstring_of(AsyncClient.lease)
     def lease(
         self,
         ttl: Duration,
@@ -262,12 +264,12 @@ class Client(Closing):
         seconds = self.sender.seconds(timeout)
         return self._kept(Lease(self.sender.runner, ttl, timeout=seconds, on_lost=on_lost, renew=renew))
 
-    @described_by(AsyncClient.register)
+    @with_docstring_of(AsyncClient.register)
     def register(self, key: Key, value: Value, *, ttl: Duration = 10, timeout: Duration | None = None) -> Registration:
         runner = self.sender.runner
         return self._kept(Registration(runner, Presence(runner, key, value, ttl, self.sender.seconds(timeout))))
 
-    @described_by(AsyncClient.lock)
+    @with_docstring_of(AsyncClient.lock)
     def lock(
         self,
         name: Key,
@@ -284,19 +286,19 @@ class Client(Closing):
             Lock(runner, name, ttl, timeout=limit, wait=timeout, lease=lease, on_lost=on_lost, queue=queue)
         )
 
-    @described_by(AsyncClient.election)
+    @with_docstring_of(AsyncClient.election)
     def election(
         self, name: Key, *, ttl: Duration = 10, on_lost: Callable[[Election], object] | None = None
     ) -> Election:
         return self._kept(Election(self.sender.runner, name, ttl, timeout=self.sender.timeout, on_lost=on_lost))
 
-    @described_by(AsyncClient.leading)
+    @with_docstring_of(AsyncClient.leading)
     def leading(
         self, name: Key, *, value: Value | None = None, ttl: Duration = 10, timeout: Duration | None = None
     ) -> AbstractContextManager[Election]:
         return leading(self.election(name, ttl=ttl), value, timeout)
 
-    @described_by(AsyncClient.every)
+    @with_docstring_of(AsyncClient.every)
     def every(
         self,
         period: Period,
@@ -321,7 +323,7 @@ class Client(Closing):
             time_limit=time_limit,
         )
 
-    @described_by(AsyncClient.semaphore)
+    @with_docstring_of(AsyncClient.semaphore)
     def semaphore(self, name: Key, slots: int, *, ttl: Duration = 10, timeout: Duration | None = None) -> Semaphore:
         runner, limit, number = self.sender.runner, self.sender.timeout, checked_slots(slots)
 
@@ -331,7 +333,7 @@ class Client(Closing):
 
         return Semaphore(name, make)
 
-    @described_by(AsyncClient.queue)
+    @with_docstring_of(AsyncClient.queue)
     def queue(
         self,
         name: Key,
@@ -343,24 +345,24 @@ class Client(Closing):
     ) -> JobQueue:
         return JobQueue(self, name, ttl, AttemptRules.checked(attempts, pauses, time_limit))
 
-    @described_by(AsyncClient.queues)
+    @with_docstring_of(AsyncClient.queues)
     def queues(self, *queues: JobQueue) -> JobQueues:
         return JobQueues(self, queues)
 
-    @described_by(AsyncClient.txn)
+    @with_docstring_of(AsyncClient.txn)
     def txn(self) -> Txn:
         return Txn(self)
 
-    @described_by(AsyncClient.__getitem__)
+    @with_docstring_of(AsyncClient.__getitem__)
     def __getitem__(self, key: Key) -> KeyReference:
-        return KeyReference(key, self.sender.home.namespace)
+        return KeyReference(key, self.sender.engine_provider.namespace)
 
     @property
     def maintenance(self) -> Maintenance:
         """Alarms and defragmentation."""
         return Maintenance(self)
 
-    @described_by(AsyncClient.close)
+    @with_docstring_of(AsyncClient.close)
     def close(self) -> None:
         self._closed = True
         self.sender.runner.close()

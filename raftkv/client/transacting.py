@@ -246,7 +246,7 @@ async def commit(sender: Sender, builder: TxnBuilder, timeout: Duration | None) 
     return await sender.send(calls.txn(builder.request), timeout)
 
 
-def too_small(subject: object) -> FailedPrecondition:
+def counter_minimum_error(subject: object) -> FailedPrecondition:
     """Return the error of a transaction that has failed only because a counter would fall below its `least` value."""
     return FailedPrecondition(f"a counter would fall below its least value: {subject!r} has written nothing")
 
@@ -288,18 +288,18 @@ async def _commit_with_counters(sender: Sender, builder: TxnBuilder, timeout: Du
             if not transaction.known:
                 transaction.learn(keys, await transaction.send(TxnBuilder().then(*map(OPERATIONS.get, keys))))
             known = transaction.known
-            numbers = {place: number_in(known[change.key]) + change.by for place, change in changes.items()}
+            numbers = {position: number_in(known[change.key]) + change.by for position, change in changes.items()}
             is_allowed = all(
-                change.least is None or numbers[place] >= change.least for place, change in changes.items()
+                change.least is None or numbers[position] >= change.least for position, change in changes.items()
             )
             attempt = TxnBuilder().when(*(unchanged(key, item) for key, item in known.items()))
             attempt.request.usesReserve = wanted.usesReserve  # Whether a full store still accepts it.
             if is_allowed:
                 attempt.request.compare.extend(wanted.compare)
                 attempt.request.success.extend(wanted.success)
-                for place, change in changes.items():
-                    attempt.request.success[place].request_put.CopyFrom(
-                        put_of(change.key, known[change.key], numbers[place])
+                for position, change in changes.items():
+                    attempt.request.success[position].request_put.CopyFrom(
+                        put_of(change.key, known[change.key], numbers[position])
                     )
                 failed = rpc_pb2.TxnRequest(compare=wanted.compare, success=reads, failure=wanted.failure)
                 attempt.request.failure.add().request_txn.CopyFrom(failed)
@@ -326,8 +326,8 @@ async def _commit_with_counters(sender: Sender, builder: TxnBuilder, timeout: Du
 def _counted(done: TxnResult, numbers: dict[int, int]) -> TxnResult:
     """Replace the responses of the counters' puts by their new values, which are given by position."""
     responses = list(done.responses)
-    for place, number in numbers.items():
-        responses[place] = IncrementResult(done.revision, number)
+    for position, number in numbers.items():
+        responses[position] = IncrementResult(done.revision, number)
     return TxnResult(True, done.revision, tuple(responses))
 
 

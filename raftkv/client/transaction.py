@@ -171,8 +171,8 @@ class ExpiringPut:
 
     def find_in(self, request: rpc_pb2.TxnRequest) -> rpc_pb2.PutRequest:
         operation = rpc_pb2.RequestOp()
-        for branch, place in self.path:
-            operation = getattr(request, branch)[place]
+        for branch, position in self.path:
+            operation = getattr(request, branch)[position]
             request = operation.request_txn
         return operation.request_put
 
@@ -248,8 +248,8 @@ class Operations:
             least: lowest allowed value. If the new value would be less than `least`, the transaction fails as if a
                 condition did not hold.
         """
-        floor = None if least is None else calls.whole("least", least)
-        change = CounterChange(to_bytes(key), calls.whole("by", by), floor)
+        floor = None if least is None else calls.checked_int("least", least)
+        change = CounterChange(to_bytes(key), calls.checked_int("by", by), floor)
         return TxnOperation(rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=change.key)), change, self._namespace)
 
     def txn(self, transaction: TxnBuilder) -> TxnOperation:
@@ -297,11 +297,11 @@ class TxnBuilder:
         """Add operations to apply if all conditions hold."""
         requests = encoded(operations, may_count=True)
         self.namespace = _common_namespace(self.namespace, operations)
-        for place, operation in enumerate(operations, len(self.request.success)):
+        for position, operation in enumerate(operations, len(self.request.success)):
             if operation.counter is not None:
-                self.counters[place] = operation.counter
+                self.counters[position] = operation.counter
             if operation.expiring:
-                self.expiring += _placed(operation, "success", place)
+                self.expiring += _placed(operation, "success", position)
         with _copying_nested():
             self.request.success.extend(requests)
         return self
@@ -310,17 +310,17 @@ class TxnBuilder:
         """Add operations to apply if a condition does not hold."""
         requests = encoded(operations)
         self.namespace = _common_namespace(self.namespace, operations)
-        for place, operation in enumerate(operations, len(self.request.failure)):
+        for position, operation in enumerate(operations, len(self.request.failure)):
             if operation.expiring:
-                self.expiring += _placed(operation, "failure", place)
+                self.expiring += _placed(operation, "failure", position)
         with _copying_nested():
             self.request.failure.extend(requests)
         return self
 
 
-def _placed(operation: TxnOperation, branch: str, place: int) -> list[ExpiringPut]:
+def _placed(operation: TxnOperation, branch: str, position: int) -> list[ExpiringPut]:
     """Return the puts with a TTL of an operation, with their paths from the transaction that it is added to."""
-    return [ExpiringPut(put.ttl, ((branch, place), *put.path)) for put in operation.expiring]
+    return [ExpiringPut(put.ttl, ((branch, position), *put.path)) for put in operation.expiring]
 
 
 def _common_namespace(namespace: bytes | None, parts: Iterable[Condition | TxnOperation]) -> bytes | None:

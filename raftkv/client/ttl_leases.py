@@ -24,12 +24,12 @@ from weakref import WeakValueDictionary
 from raftkv.client.coordination.lease_validity import now
 from raftkv.client.coordination.leasing import checked_ttl, grant, new_lease_id
 from raftkv.client.coordination.loop_tasks import EngineProvider
-from raftkv.client.transport.outcomes import too_late
+from raftkv.client.transport.outcomes import deadline_error
 from raftkv.durations import Duration
 from raftkv.errors import LEASE_NOT_FOUND, ConfigError, RequestError
 from raftkv.pb.evictable import EVICTABLE_LEASES
 
-EARLY: Final = 0.01
+EARLY_EXPIRY_FRACTION: Final = 0.01
 """A key can expire earlier than requested, by at most this fraction of its TTL."""
 KEYS_MAX: Final = 1000
 """Maximum number of keys on one lease, because servers delete all of them in one step when it expires."""
@@ -60,8 +60,8 @@ class ExpiryLeases:
     With `is_evictable`, a full store may delete the keys of these leases early (`raftkv.pb.evictable`).
     """
 
-    def __init__(self, home: EngineProvider, *, is_evictable: bool = False) -> None:
-        self._home = home
+    def __init__(self, engine_provider: EngineProvider, *, is_evictable: bool = False) -> None:
+        self._engine_provider = engine_provider
         self._is_evictable = is_evictable
         self._leases: list[SharedLease] = []
         """The leases in the order in which they expire. The list is never changed, because other threads read it."""
@@ -72,7 +72,7 @@ class ExpiryLeases:
         self._next_leases = set[asyncio.Task[None]]()
         """Requests for leases that will be needed soon."""
 
-    def at_hand(self, ttl: int) -> int:
+    def take_cached(self, ttl: int) -> int:
         """Like `take` for one key, but return 0 if that would need a request, now or in the background."""
         lease = self._find(ttl, 1, now())
         if lease is None or lease.keys_left == KEYS_SPARE + 1:
@@ -95,7 +95,7 @@ class ExpiryLeases:
                 async with asyncio.timeout(end - now()):
                     await granting.acquire()
             except TimeoutError:
-                raise too_late("no lease was granted for a key that expires") from None
+                raise deadline_error("no lease was granted for a key that expires") from None
             try:
                 if (lease := self._find(ttl, keys, asked_at)) is not None:
                     break
@@ -121,13 +121,13 @@ class ExpiryLeases:
         """
         is_gone = self.forget(error)
         if is_gone and time.monotonic() >= end:
-            raise too_late("the lease for a key that expires has ended before the write arrived") from None
+            raise deadline_error("the lease for a key that expires has ended before the write arrived") from None
         return is_gone
 
     def _find(self, ttl: int, keys: int, asked_at: float) -> SharedLease | None:
         seconds = max(ttl, self._least_ttl)
         leases = self._leases
-        first = bisect_left(leases, asked_at + (1 - EARLY) * seconds, key=_expiry)
+        first = bisect_left(leases, asked_at + (1 - EARLY_EXPIRY_FRACTION) * seconds, key=_expiry)
         latest = now() + seconds
         for lease in leases[first:]:
             if lease.expires_at > latest:
@@ -159,7 +159,7 @@ class ExpiryLeases:
         sent_at = now()
         first, end = EVICTABLE_LEASES.start, EVICTABLE_LEASES.stop
         lease_id = first + secrets.randbelow(end - first) if self._is_evictable else new_lease_id()
-        granted_ttl = await grant(self._home, lease_id, ttl, timeout, counts_stops=True)
+        granted_ttl = await grant(self._engine_provider, lease_id, ttl, timeout, counts_stops=True)
         if granted_ttl > ttl:
             self._least_ttl = granted_ttl
         leases = [lease for lease in self._leases if lease.expires_at >= sent_at]

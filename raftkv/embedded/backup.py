@@ -30,11 +30,16 @@ PROBLEM_CHARACTERS_MAX: Final = 600
 RECORD_CHARACTERS_MAX: Final = 2000
 
 
-async def keep_backup(home: Home, arguments: Sequence[str], tell: Callable[[str], None]) -> None:
+async def keep_backup(member_dir: Home, arguments: Sequence[str], tell: Callable[[str], None]) -> None:
     """Run the backup process, and start it again whenever it ends. When this task is cancelled, the process first stores
     the last writes. `tell` gets its latest problem, which is empty if there is none.
     """
-    own = ("--endpoints", f"unix://{home.socket('kv')}", "--work-dir", str(home.directory / "member.standby"))
+    own = (
+        "--endpoints",
+        f"unix://{member_dir.socket('kv')}",
+        "--work-dir",
+        str(member_dir.directory / "member.standby"),
+    )
     passed = {name[1:]: value for name, value in os.environ.items() if name.startswith(BACKUP_VARIABLE_PREFIX)}
     command = (sys.executable, "-P", "-m", "raftkv.embedded.backup", *own, *arguments)
     ending = asyncio.Event()

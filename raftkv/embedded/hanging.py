@@ -27,12 +27,12 @@ SILENCE_S_MAX: Final = 20.0
 """Less than the 30 seconds after which gunicorn replaces a worker that waits for the member."""
 
 
-def mark_ready(home: Home) -> None:
+def mark_ready(member_dir: Home) -> None:
     """Allow the workers to kill this process if it hangs."""
     from raftkv.system.process import ProcessRef
 
     try:
-        home.ready.write_bytes(_name_of(ProcessRef.of(os.getpid())))
+        member_dir.ready.write_bytes(_name_of(ProcessRef.of(os.getpid())))
     except OSError as error:
         log.warning("this member will not be restarted if it hangs: %s", error)
 
@@ -52,13 +52,17 @@ class Silence:
         return self._seconds >= SILENCE_S_MAX
 
 
-def kill_if_ready(home: Home, member: ProcessRef) -> None:
+def kill_if_ready(member_dir: Home, member: ProcessRef) -> None:
     """Kill a silent member, provided that it has called `mark_ready`."""
     try:
-        if home.ready.exists() and home.ready.read_bytes() == _name_of(member) and member.send(signal.SIGKILL):
-            log.error("the member in %s has hung for %g s, and is restarted", home.directory, SILENCE_S_MAX)
+        if (
+            member_dir.ready.exists()
+            and member_dir.ready.read_bytes() == _name_of(member)
+            and member.send(signal.SIGKILL)
+        ):
+            log.error("the member in %s has hung for %g s, and is restarted", member_dir.directory, SILENCE_S_MAX)
     except OSError as error:
-        log.error("the member in %s hangs, and cannot be restarted: %s", home.directory, error)
+        log.error("the member in %s hangs, and cannot be restarted: %s", member_dir.directory, error)
 
 
 def _name_of(process: ProcessRef) -> bytes:

@@ -296,10 +296,10 @@ def _backup_arguments(backup: str | os.PathLike[str] | Sequence[str]) -> tuple[s
     """Return the arguments of `raftkv backup run`, with an absolute archive. Raises ConfigError."""
     if not backup:
         return ()
-    from raftkv.backup.places import place_at
+    from raftkv.backup.places import archive_store_at
 
     archive, *flags = [backup] if isinstance(backup, str | os.PathLike) else backup
-    return (str(place_at(os.fspath(archive))), *map(str, flags))
+    return (str(archive_store_at(os.fspath(archive))), *map(str, flags))
 
 
 def own_address(address: str, hosts: Sequence[str]) -> str:

@@ -32,7 +32,7 @@ FIRST_WORKER_S: Final = 30.0
 """A new member stops if no worker connects within this time. The worker that started it might have been killed."""
 
 
-class Attendance:
+class WorkerServer:
     """The socket to which the workers of this host connect.
 
     Args:
@@ -99,31 +99,31 @@ class Attendance:
                 if not worker.transport.get_write_buffer_size():
                     worker.transport.write(self._line)
 
-    async def somebody(self) -> None:
+    async def wait_for_worker(self) -> None:
         """Wait until a worker is connected."""
         while not self._workers:
             self._changed.clear()
             await self._changed.wait()
 
-    async def nobody(self) -> None:
+    async def wait_for_no_workers(self) -> None:
         """Wait until no worker is connected."""
         while self._workers:
             self._changed.clear()
             await self._changed.wait()
 
-    async def deserted(self) -> None:
+    async def wait_until_unused(self) -> None:
         """Wait until no worker has been connected for `linger_s` seconds."""
         if not self._workers:
             await self._arrival(FIRST_WORKER_S)
         while True:
-            await self.nobody()
+            await self.wait_for_no_workers()
             if not await self._arrival(self._linger_s):
                 return
 
     async def _arrival(self, within_s: float) -> bool:
         try:
             async with asyncio.timeout(within_s):
-                await self.somebody()
+                await self.wait_for_worker()
         except TimeoutError:
             return bool(self._workers)
         return True
@@ -146,28 +146,28 @@ class Attendance:
 class _Worker(asyncio.Protocol):
     """The connection to one worker, whose only message is `replace`."""
 
-    def __init__(self, attendance: Attendance) -> None:
-        self._attendance = attendance
+    def __init__(self, worker_server: WorkerServer) -> None:
+        self._worker_server = worker_server
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
-        self._attendance.arrived(self)
+        self._worker_server.arrived(self)
 
     def data_received(self, data: bytes) -> None:
         if data == b"replace\n":
-            self._attendance.replacing.set()
+            self._worker_server.replacing.set()
 
     def eof_received(self) -> bool:
         """Handle a worker that leaves. If the member now stops, keep the connection open, so that the worker can wait
         for the member's end.
         """
-        self._attendance.left(self)
-        if self._attendance.ends_now:
-            self._attendance.leaving.add(self)
+        self._worker_server.left(self)
+        if self._worker_server.ends_now:
+            self._worker_server.leaving.add(self)
         else:
             self.transport.write(b'{"state": "stays"}\n')
-        return self._attendance.ends_now
+        return self._worker_server.ends_now
 
     def connection_lost(self, _error: Exception | None) -> None:
-        self._attendance.leaving.discard(self)
-        self._attendance.left(self)
+        self._worker_server.leaving.discard(self)
+        self._worker_server.left(self)

@@ -55,7 +55,7 @@ class CallerDiscovery(Discovery):
 
     def refusal(self, address: str, channel: Channel, timeout_s: float) -> str:
         """Check a new server's cluster ID, if its address needs that. Returns why it must not be used, or ""."""
-        if not self.needs_proof(address):
+        if not self.must_verify_cluster(address):
             return ""
         try:
             return refusal_at_learned(_cluster_at(channel, time.monotonic() + timeout_s), self._cluster_id)

@@ -21,7 +21,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from raftkv.net.pem import read_pem
 
 ORGANIZATION = "raftkv"
-CLOCKS_DIFFER = timedelta(minutes=5)
+CLOCK_SKEW = timedelta(minutes=5)
 """Certificates are backdated by this much, so that a host with a slow clock accepts a new one."""
 
 
@@ -90,7 +90,7 @@ def _make(
     issuer: Pair | None,
     is_authority: bool = False,
 ) -> Pair:
-    since = since or datetime.now(UTC) - CLOCKS_DIFFER
+    since = since or datetime.now(UTC) - CLOCK_SKEW
     subject = x509.Name(
         [
             x509.NameAttribute(NameOID.ORGANIZATION_NAME, ORGANIZATION),

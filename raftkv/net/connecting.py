@@ -32,7 +32,7 @@ def is_remote_address(host: str) -> bool:
     return False
 
 
-async def resolved(host: str, port: int, patience_s: float | None = None) -> Addresses:
+async def resolved(host: str, port: int, lookup_wait_s: float | None = None) -> Addresses:
     """Like `lookup.known_addresses`, on the event loop. The caller sets the time limit.
 
     If the lookup takes longer than `lookup_wait_s`, the addresses from an earlier one are returned.
@@ -43,7 +43,7 @@ async def resolved(host: str, port: int, patience_s: float | None = None) -> Add
     lookup = name.look_up()
     if name.answer:
         with suppress(OSError):
-            async with asyncio.timeout(name.wait_s(patience_s)):
+            async with asyncio.timeout(name.wait_s(lookup_wait_s)):
                 await asyncio.wrap_future(lookup)
     if not name.answer:
         await asyncio.wrap_future(lookup)

@@ -39,7 +39,7 @@ class Discovery:
         self._ever_listed: set[str] = set()
         self._unproven: frozenset[str] = frozenset()
 
-    def needs_proof(self, endpoint: str) -> bool:
+    def must_verify_cluster(self, endpoint: str) -> bool:
         """Return whether the cluster ID there must be checked: the endpoint was ever learned, or its member is gone."""
         return endpoint in self._unproven
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from raftkv.errors import NOT_FOR_LEARNER, NOT_PRIMARY_LESSOR, TOO_MANY_REQUESTS, Code, Outcome
 from raftkv.net.grpc_messages import ADVICE_KEY, OUTCOME_KEY, is_grpc, status_of
-from raftkv.net.hindrance import Hindered
+from raftkv.net.hindrance import ErrorWithKind
 from raftkv.net.http2.errors import ErrorCode
 from raftkv.net.http2.hpack import Fields, encode
 from raftkv.pb import paths
@@ -50,7 +50,7 @@ _REFUSALS: Final = frozenset(
 )
 
 
-class NotConnected(Hindered):
+class NotConnected(ErrorWithKind):
     """There is no connection to the server. The text gives the reason."""
 
 

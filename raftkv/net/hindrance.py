@@ -9,7 +9,7 @@ from typing import Self
 from raftkv.errors import NOT_CAUGHT_UP, USER_NAME_EMPTY, Code, DeadlineExceeded, RequestError
 
 
-class Hindrance(IntEnum):
+class FailureKind(IntEnum):
     """Why a server gave no response. Members exchange these numbers in diagnostic reports, so they must not change."""
 
     UNKNOWN = 0
@@ -33,43 +33,43 @@ class Hindrance(IntEnum):
     OLD_RELEASE = 10
 
     @classmethod
-    def _missing_(cls, _value: object) -> Hindrance:
+    def _missing_(cls, _value: object) -> FailureKind:
         """A later release might know more kinds."""
         return cls.UNKNOWN
 
 
-class Hindered(Exception):
+class ErrorWithKind(Exception):
     """An error that carries its `FailureKind`, in the attribute `hindrance`."""
 
-    hindrance = Hindrance.UNKNOWN
+    hindrance = FailureKind.UNKNOWN
 
-    def because(self, cause: Hindrance | Exception) -> Self:
+    def because(self, cause: FailureKind | Exception) -> Self:
         """Set the kind, or take that of another error. Returns this error."""
-        self.hindrance = cause if isinstance(cause, Hindrance) else hindrance_of(cause)
+        self.hindrance = cause if isinstance(cause, FailureKind) else failure_kind_of(cause)
         return self
 
 
-def hindrance_of(error: Exception) -> Hindrance:
+def failure_kind_of(error: Exception) -> FailureKind:
     """Return the kind of an error from a socket, from `ssl`, from a name lookup or from a request."""
     import ssl  # Slow to import, and most commands have no errors.
 
     match error:
-        case Hindered():
+        case ErrorWithKind():
             return error.hindrance
         case TimeoutError() | DeadlineExceeded():
-            return Hindrance.SILENCE
+            return FailureKind.SILENCE
         case RequestError() if error.message == NOT_CAUGHT_UP:
-            return Hindrance.NOT_CAUGHT_UP
+            return FailureKind.NOT_CAUGHT_UP
         case RequestError():
             is_denied = error.code in (Code.UNAUTHENTICATED, Code.PERMISSION_DENIED)
-            return Hindrance.LOGIN if is_denied or error.message == USER_NAME_EMPTY else Hindrance.UNKNOWN
+            return FailureKind.LOGIN if is_denied or error.message == USER_NAME_EMPTY else FailureKind.UNKNOWN
         case ConnectionRefusedError():
-            return Hindrance.CLOSED_PORT
+            return FailureKind.CLOSED_PORT
         case socket.gaierror():
-            return Hindrance.LOOKUP
+            return FailureKind.LOOKUP
         case ConnectionError() | ssl.SSLEOFError() | ssl.SSLZeroReturnError():
-            return Hindrance.HUNG_UP
+            return FailureKind.HUNG_UP
         case ssl.SSLError():
-            return Hindrance.TLS
+            return FailureKind.TLS
         case _:
-            return Hindrance.UNKNOWN
+            return FailureKind.UNKNOWN

@@ -40,8 +40,8 @@ if TYPE_CHECKING:
 Addresses = list[tuple[int, Any]]
 """Address families and socket addresses, in the order in which they should be tried."""
 
-PATIENCE_MIN_S: Final = 0.05
-PATIENCE_MAX_S: Final = 0.25
+LOOKUP_WAIT_MIN_S: Final = 0.05
+LOOKUP_WAIT_MAX_S: Final = 0.25
 """A client uses the remembered addresses after a time between these, depending on how long the last lookup took."""
 SILENT_S: Final = 1.0
 """A name server counts as silent after this time. A member waits this long, because it tells its peers from their
@@ -116,13 +116,13 @@ class Name:
             self.call = call
         return call.future
 
-    def wait_s(self, patience_s: float | None = None) -> float:
+    def wait_s(self, lookup_wait_s: float | None = None) -> float:
         """Return how much longer to wait for the lookup. The time counts from its start, so callers share it."""
         if self.is_unanswered:
-            patience_s = PATIENCE_MIN_S
-        elif patience_s is None:
-            patience_s = min(PATIENCE_MIN_S + 2 * self.took_s, PATIENCE_MAX_S)
-        return max(0.0, self.asked_at + patience_s - time.monotonic())
+            lookup_wait_s = LOOKUP_WAIT_MIN_S
+        elif lookup_wait_s is None:
+            lookup_wait_s = min(LOOKUP_WAIT_MIN_S + 2 * self.took_s, LOOKUP_WAIT_MAX_S)
+        return max(0.0, self.asked_at + lookup_wait_s - time.monotonic())
 
     def addresses(self, lookup: Future[Addresses], port: int) -> Addresses:
         """Return the last answer with a port. Without one, raise the lookup's error, or TimeoutError."""
@@ -214,7 +214,7 @@ def addresses_of(host: str, port: int) -> Addresses:
 
 
 def known_addresses(
-    host: str, port: int, timeout_s: float | None = None, *, patience_s: float | None = None
+    host: str, port: int, timeout_s: float | None = None, *, lookup_wait_s: float | None = None
 ) -> Addresses:
     """Return the new addresses of a host, or else the remembered ones. This blocks; see `connecting.resolved`.
 
@@ -222,7 +222,7 @@ def known_addresses(
         host: a name or an IP address.
         port: the port of the returned addresses.
         timeout_s: time limit if no addresses are remembered; None: that of the resolver.
-        patience_s: time after which the remembered addresses are used; None: as for a client.
+        lookup_wait_s: time after which the remembered addresses are used; None: as for a client.
 
     Raises:
         OSError: the lookup failed, or timed out.
@@ -234,7 +234,7 @@ def known_addresses(
 
     name = name_of(host)
     lookup = name.look_up()
-    wait([lookup], name.wait_s(patience_s))
+    wait([lookup], name.wait_s(lookup_wait_s))
     if not name.answer:
         wait([lookup], timeout_s)
     return name.addresses(lookup, port)
@@ -242,30 +242,30 @@ def known_addresses(
 
 def addresses_at_start(host: str, port: int) -> Addresses:
     """Like `known_addresses`, for a starting member that resolves its own URL, and does not ask again."""
-    return known_addresses(host, port, patience_s=SILENT_S)
+    return known_addresses(host, port, lookup_wait_s=SILENT_S)
 
 
-def can_move(host: str) -> bool:
+def is_dns_name(host: str) -> bool:
     """Return whether a name server resolves this host, so that its address can change."""
     return host not in ("", "localhost") and not is_ip_address(host)
 
 
-def look_ahead(hosts: Iterable[str]) -> None:
+def prefetch_addresses(hosts: Iterable[str]) -> None:
     """Begin to look up the names that a failover might need, unless that was just done. Call this every `REFRESH_S`."""
-    for name in map(name_of, filter(can_move, hosts)):
+    for name in map(name_of, filter(is_dns_name, hosts)):
         if time.monotonic() - name.asked_at >= REFRESH_S:
             name.look_up()
 
 
-def await_answers(hosts: Iterable[str], *, share: float = 0.0, limit_s: float = FIRST_ANSWER_S) -> None:
+def wait_for_lookups(hosts: Iterable[str], *, share: float = 0.0, limit_s: float = FIRST_ANSWER_S) -> None:
     """Look up all hosts at once, and wait for their first answers, so that a command's timeouts begin only then.
 
     Wait up to `limit_s` until one host, and this `share` of them, has an address. The others get about as long as the
     slowest answer took, so a single silent name costs little. Both times count from a name's first lookup.
     """
     hosts = set(hosts)
-    look_ahead(hosts)
-    while missing := [name for name in map(name_of, filter(can_move, hosts)) if not name.answer]:
+    prefetch_addresses(hosts)
+    while missing := [name for name in map(name_of, filter(is_dns_name, hosts)) if not name.answer]:
         has_enough = len(hosts) - len(missing) >= max(1, share * len(hosts))
         usual_s = 1.2 * max(name.took_s for name in _all_names())
         since = time.monotonic() - max(usual_s, 0.0 if has_enough else limit_s)
@@ -283,12 +283,12 @@ def remembered_names(*, for_s: float = 0.0) -> list[str]:
     """Return the names in use for which this process has depended on remembered addresses for at least `for_s`."""
     in_use = (name for name in _all_names() if time.monotonic() - name.asked_at < IN_USE_S)
     failing = (name for name in in_use if name.is_unanswered and name.unanswered_s >= for_s)
-    return sorted(name.host for name in failing if name.answer and can_move(name.host))
+    return sorted(name.host for name in failing if name.answer and is_dns_name(name.host))
 
 
 def answers() -> dict[str, Addresses]:
     """Return the remembered addresses by name, for `recall` in a later process."""
-    return {name.host: name.answer for name in _all_names() if name.answer and can_move(name.host)}
+    return {name.host: name.answer for name in _all_names() if name.answer and is_dns_name(name.host)}
 
 
 def recall(stored: Mapping[str, Addresses]) -> None:

@@ -26,7 +26,7 @@ RESTARTS_MAX: Final = 3
 _PAGE_BYTES: Final = 4 << 20
 _GROWTH_MAX: Final = 4
 _SHRINKING: Final = 16
-_STRETCH_PAGES: Final = 8
+_SUBRANGE_PAGES: Final = 8
 _COMPARED_BYTES: Final = 8
 """To estimate the distance between two keys, this number of bytes after their common prefix is compared."""
 
@@ -96,7 +96,7 @@ class PagePlan:
             request.key = last + b"\0"
             differing = (at for at, (one, other) in enumerate(zip(first, last, strict=False)) if one != other)
             self._common, self._step = first[: next(differing, len(first))], 1
-            self._set_end(_some_pages_behind(first, last, len(self._common)))
+            self._set_end(_estimate_subrange_end(first, last, len(self._common)))
             growth = min(growth_max, _GROWTH_MAX, _PAGE_BYTES / max(size, 1))
             self._page = max(1, min(int(len(items) * growth), PAGE_MAX))
         elif request.range_end == self._end:
@@ -113,12 +113,12 @@ class PagePlan:
         self._request.range_end = self._end if end == WHOLE_END or not (is_open or end < self._end) else end
 
 
-def _some_pages_behind(first: bytes, last: bytes, common: int) -> bytes:
-    """Estimate the key `_STRETCH_PAGES` pages ahead, from the first and the last key of the current page."""
+def _estimate_subrange_end(first: bytes, last: bytes, common: int) -> bytes:
+    """Estimate the key `_SUBRANGE_PAGES` pages ahead, from the first and the last key of the current page."""
     here, there = (
         int.from_bytes(key[common:][:_COMPARED_BYTES].ljust(_COMPARED_BYTES, b"\0")) for key in (first, last)
     )
-    behind = there + _STRETCH_PAGES * max(there - here, 1)
+    behind = there + _SUBRANGE_PAGES * max(there - here, 1)
     if behind >= 1 << 8 * _COMPARED_BYTES:
         return prefix_end(last[:common])
     return last[:common] + behind.to_bytes(_COMPARED_BYTES)

@@ -34,7 +34,7 @@ from urllib3.util import connection
 
 from raftkv.errors import ConfigError, Outcome, Unavailable
 from raftkv.net.connect_reason import reason_of
-from raftkv.net.lookup import known_addresses, look_ahead
+from raftkv.net.lookup import known_addresses, prefetch_addresses
 from raftkv.net.pem import as_file
 from raftkv.system.watched_files import watched_contents
 
@@ -47,9 +47,9 @@ NO_CREDENTIALS: Final = (
 _NOT_CONNECTED: Final = (exceptions.EndpointConnectionError, exceptions.ConnectTimeoutError)
 """The only errors that prove that nothing was sent. An error of TLS or of a proxy can also occur later."""
 _OF_NETWORK: Final = (exceptions.ConnectionError, exceptions.HTTPClientError)
-_PASSING_STATUSES: Final = (408, 409, 429, 500, 502, 503, 504, 509)
+_TRANSIENT_STATUSES: Final = (408, 409, 429, 500, 502, 503, 504, 509)
 """409 is the response to one of two concurrent conditional writes."""
-_PASSING_CODES: Final = ("RequestTimeout", "SlowDown", "Throttling")
+_TRANSIENT_CODES: Final = ("RequestTimeout", "SlowDown", "Throttling")
 """These errors can have the status 400."""
 FIRST_PAUSE_S: Final = 0.5
 """The pause before a retry doubles with each attempt, and varies by a quarter."""
@@ -205,7 +205,9 @@ class S3Client:
 
     def _on_send(self, request: Any, **_: object) -> None:
         self._is_sent = True
-        look_ahead([urlsplit(request.url).hostname or ""])  # A connection can outlive the addresses of its name.
+        prefetch_addresses(
+            [urlsplit(request.url).hostname or ""]
+        )  # A connection can outlive the addresses of its name.
         if request.method == "PUT":
             self._before_put()
 
@@ -218,18 +220,20 @@ class S3Client:
         is_last = attempts >= self._limits.attempts
         if response is None:
             is_misconfigured = attempts == 1 and not self.expects_server and _is_refusal(caught_exception)
-            is_passing = isinstance(caught_exception, _OF_NETWORK) and not is_misconfigured
+            is_transient = isinstance(caught_exception, _OF_NETWORK) and not is_misconfigured
         else:
             http, parsed = response
-            is_passing = http.status_code in _PASSING_STATUSES or parsed.get("Error", {}).get("Code") in _PASSING_CODES
+            is_transient = (
+                http.status_code in _TRANSIENT_STATUSES or parsed.get("Error", {}).get("Code") in _TRANSIENT_CODES
+            )
             if "Body" in parsed:
                 try:
                     parsed["Body"] = io.BytesIO(_read(parsed["Body"], self._limits.bytes_max))
                 except Exception:  # botocore passes on some of urllib3's own errors.
                     if is_last:
                         raise
-                    is_passing = True
-        if is_last or not is_passing:
+                    is_transient = True
+        if is_last or not is_transient:
             return None
         return FIRST_PAUSE_S * 2.0 ** (attempts - 1) * random.uniform(0.75, 1.25)
 

@@ -11,7 +11,7 @@ class NodeConfig:
 
     tick_s: float = 0.01
     repropose_ticks: int = 100
-    """Ticks without a result after which a batch of commands is proposed again, because a message might be lost."""
+    """Ticks without a result after which a proposal is sent again, because a message might be lost."""
     tie_breaker_call_s: float = 2.0
     """Timeout of one request to the tie-breaker's record, which lets half of the voters continue (`tie_breaker`)."""
     tie_breaker_read_s: float = 10.0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftkv.pb import store_pb2
 from raftkv.raft import ProposalDropped, Raft, RoleName
 from raftkv.raft.types import Proposal
-from raftkv.state.machine.application import own_batch
+from raftkv.state.machine.application import own_proposal
 
 
 class LeaderEntry:
@@ -22,7 +22,7 @@ class LeaderEntry:
     def append(self, command: store_pb2.Command) -> bool:
         """Returns False, and the entry stays due, if the log accepts none now, as during a transfer of the leadership."""
         try:
-            self._raft.propose([Proposal(own_batch(command))])
+            self._raft.propose([Proposal(own_proposal(command))])
         except ProposalDropped:
             return False
         self._appended_term = self._raft.term

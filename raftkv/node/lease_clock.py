@@ -162,8 +162,8 @@ def _last_advance_ms(raft: Raft) -> int:
     for index in range(raft.last_index, max(raft.applied_index, raft.first_index - 1), -1):
         entry = raft.entry(index)
         if entry.kind is EntryKind.COMMANDS and len(entry.data) <= ADVANCE_BYTES_MAX:
-            batch = store_pb2.CommandBatch.FromString(entry.data)
-            advance = batch.commands[0].clock_advance if batch.commands and not batch.origin else None
+            proposal = store_pb2.CommandBatch.FromString(entry.data)
+            advance = proposal.commands[0].clock_advance if proposal.commands and not proposal.origin else None
             if advance is not None and advance.term == entry.term and not advance.coarse:
                 return advance.now_ms
     return 0

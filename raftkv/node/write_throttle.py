@@ -68,7 +68,7 @@ RECENT_S: Final = 2.0
 """Time over which `WriteThrottle.slowed_shares` is averaged."""
 SHARE_MIN: Final = 1e-4
 FAR_BEHIND_S: Final = 1.0
-PATIENCE_S: Final = 15.0
+PROGRESS_CHECK_S: Final = 15.0
 """A backlog above `FAR_BEHIND_S` is measured at this interval. If it has not shrunk, the member is left behind."""
 LEFT_BEHIND_BYTES_MAX: Final = 64 << 20
 WAITING_BYTES_MAX: Final = 256 << 20
@@ -189,12 +189,12 @@ class WriteThrottle:
         if not self.backlog_s:
             self._applied_at = self._now_s
         if self.backlog_s <= (PEER_TARGET_S if self._is_too_slow else FAR_BEHIND_S):
-            self._is_too_slow, self._measure_at, self._measured_bytes = False, self._now_s + PATIENCE_S, math.inf
+            self._is_too_slow, self._measure_at, self._measured_bytes = False, self._now_s + PROGRESS_CHECK_S, math.inf
         elif self._now_s >= self._measure_at:
             # The first measurement always passes, because a returning member is still receiving what it has missed.
             has_received = self._ignored_entries < self._measured_entries
             self._is_too_slow |= waiting_bytes >= self._measured_bytes and not has_received
-            self._measure_at, self._measured_bytes = self._now_s + PATIENCE_S, waiting_bytes
+            self._measure_at, self._measured_bytes = self._now_s + PROGRESS_CHECK_S, waiting_bytes
             self._measured_entries = self._ignored_entries
 
     def _lowest_factor(self) -> tuple[float, NodeId]:

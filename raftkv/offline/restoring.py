@@ -36,7 +36,7 @@ from raftkv.state.auth.users import ROOT, UserTable
 from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine import Bootstrap, StateMachine
 from raftkv.state.machine.export import exported
-from raftkv.state.machine.jumps import Fencing, term_by_clock
+from raftkv.state.machine.jumps import JumpOptions, term_by_clock
 from raftkv.state.machine.replay import replay_entries
 from raftkv.state.machine.restoring import copy_state, make_new_cluster
 from raftkv.state.machine.skipping import FLAG, NO_SKIPS, Skips
@@ -63,7 +63,7 @@ def restore(
     *,
     skip_hash_check: bool = False,
     without_log: bool = False,
-    fencing: Fencing | None = None,
+    fencing: JumpOptions | None = None,
     progress: Callable[[str], object] = str,
 ) -> Identity:
     """Create the data directory `config.data_dir` from the database in `path`. To use the new data directory, start the
@@ -85,7 +85,7 @@ def restore(
         ConfigError: the log that belongs to the data file is missing, or the clock is wrong.
         StorageError: the disk failed.
     """
-    skips, fencing = Skips.parse(config.skip_entry), fencing or Fencing()
+    skips, fencing = Skips.parse(config.skip_entry), fencing or JumpOptions()
     with new_data_dir(config) as new:
         fencing.check_clock(path)
         _copy_with_log(
@@ -110,7 +110,7 @@ class NewDataDir:
             cluster_id=config.cluster_id, members=config.initial_members(), membership=config.initial_membership()
         )
         cluster_id, users = make_new_cluster(self.state_path, bootstrap, jump, is_checked=is_checked)
-        _keep_closed(self._data_dir.path, users)
+        _keep_requiring_certificates(self._data_dir.path, users)
         if len(bootstrap.members) > 1:  # A single member gets a new cluster ID each time.
             start_in_term(self._data_dir.wal_path, term_by_clock(wall_clock_ms()))
         identity = Identity(cluster_id, config.member_id, config.name)
@@ -118,7 +118,7 @@ class NewDataDir:
         return identity
 
 
-def _keep_closed(data_dir: Path, users: UserTable) -> None:
+def _keep_requiring_certificates(data_dir: Path, users: UserTable) -> None:
     """If the users show that their cluster has required client certificates, create the file that makes the new member
     require them, too (`raftkv.config.exposure`). *Logins* are the users of login files (`raftkv.net.login_file`).
     """
@@ -152,7 +152,7 @@ def new_data_dir(config: ServerConfig) -> Iterator[NewDataDir]:
 
 def refuse_unfinished_restore(data_dir: Path) -> None:
     """Raises DataDirError if a restore of this directory has begun, and the directory has no data yet."""
-    if not os.path.exists(data_dir / FORMAT_FILE) and (marks := _marks_of(data_dir)):
+    if not os.path.exists(data_dir / FORMAT_FILE) and (marks := _scratch_directories_of(data_dir)):
         raise DataDirError(
             f"the restore of {data_dir} has not finished: repeat raftkv snapshot restore or raftkv backup restore, or "
             f"remove {marks[0]} to start without the data"
@@ -168,7 +168,7 @@ def refuse_start_beside_etcd(name: str) -> None:
         )
 
 
-def _marks_of(target: Path) -> list[Path]:
+def _scratch_directories_of(target: Path) -> list[Path]:
     """Return the scratch directories of unfinished restores. Older ones have a random suffix."""
     beside = f".{glob.escape(target.name)}{RESTORING}"
     patterns = (
@@ -178,7 +178,7 @@ def _marks_of(target: Path) -> list[Path]:
         (target.parent, f"{beside}-{RANDOM_PART}"),
     )
     # Unlike `Path.glob`, this function finds nothing in a directory that cannot be read.
-    return [place / name for place, pattern in patterns for name in glob.glob(pattern, root_dir=place)]
+    return [directory / name for directory, pattern in patterns for name in glob.glob(pattern, root_dir=directory)]
 
 
 @contextmanager
@@ -189,7 +189,7 @@ def _restoring(target: Path) -> Iterator[Path]:
     was the first attempt and its input was refused, or if `target` has become a data directory meanwhile.
     """
     check_free(target)
-    marks = _marks_of(target)
+    marks = _scratch_directories_of(target)
     scratch = target / RESTORING if target.is_dir() else target.with_name(f".{target.name}{RESTORING}")
     earlier = [mark for mark in marks if mark != scratch]
     with ExitStack() as locks:
@@ -307,10 +307,10 @@ def snapshot_of_member(data_dir: Path, scratch: Path, skips: Skips = NO_SKIPS) -
 
 
 @contextmanager
-def _directory_for_copy(place: Path) -> Iterator[Path]:
+def _directory_for_copy(directory: Path) -> Iterator[Path]:
     """Yield a temporary directory. Its lock is a file in it, because NFS does not lock directories for other hosts."""
     while True:
-        with temporary_name(place, SNAPSHOT_PREFIX) as copy:
+        with temporary_name(directory, SNAPSHOT_PREFIX) as copy:
             copy.mkdir(mode=0o700)
             lock = copy / LOCK_FILE
             try:
@@ -323,9 +323,9 @@ def _directory_for_copy(place: Path) -> Iterator[Path]:
                     return
 
 
-def _remove_abandoned_copies(place: Path) -> None:
+def _remove_abandoned_copies(directory: Path) -> None:
     """Remove the directories of `_directory_for_copy` whose process was killed."""
-    for copy in place.glob(SNAPSHOT_PREFIX + RANDOM_PART):
+    for copy in directory.glob(SNAPSHOT_PREFIX + RANDOM_PART):
         # A directory that cannot be removed, such as one of another user, must not prevent a backup.
         with suppress(OSError):
             if copy.is_symlink() or not {LOCK_FILE, DATA_FILE, DATABASE_LOCK_FILE}.issuperset(os.listdir(copy)):
@@ -338,7 +338,7 @@ def _remove_abandoned_copies(place: Path) -> None:
 def check_free(target: Path) -> None:
     """Raises DataDirError if `target` is a file, or a directory with other files than those of an unfinished restore."""
     with disk_errors(f"cannot look into {target}"):
-        moved = {name for mark in _marks_of(target) for name in _moved_up(mark, target)}
+        moved = {name for mark in _scratch_directories_of(target) for name in _moved_up(mark, target)}
         names = foreign_files(set(os.listdir(target)) - moved) if target.is_dir() else []
     if names or (os.path.lexists(target) and not target.is_dir()):
         held = f" and holds {names[0]}" if names else ""

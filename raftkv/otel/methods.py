@@ -31,7 +31,7 @@ from raftkv.client.scheduling.job_queue import AsyncJobQueue, JobQueue, Jobs
 from raftkv.client.scheduling.jobs import AsyncJob, Job, TakenJob
 from raftkv.client.scheduling.semaphore import SlotQueue
 from raftkv.client.synchronous import Client, Txn
-from raftkv.client.threads.blocks import guarded
+from raftkv.client.threads.blocks import interrupt_safe_exit
 from raftkv.client.threads.direct_line import DirectLine
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.connection import Connection
@@ -55,7 +55,7 @@ def wrap_all(telemetry: Telemetry, undo: ExitStack) -> None:
         stored, function = vars(owner)[name], getattr(owner, name)
         undo.callback(setattr, owner, name, stored)
         # An `__exit__` that is protected against interrupts keeps that protection; see `raftkv.client.threads.blocks`.
-        setattr(owner, name, wrapped(function) if stored is function else guarded(wrapped(function)))
+        setattr(owner, name, wrapped(function) if stored is function else interrupt_safe_exit(wrapped(function)))
 
     for owner, name, traced in (*_of_clients(), *_of_coordination(), *_of_queues()):
         wrap(owner, name, partial(traced_calls, traced=traced, telemetry=telemetry))
@@ -142,13 +142,13 @@ def _first_argument(_: object, args: tuple[Any, ...], kwargs: Mapping[str, Any])
 def _name_for_lease(name: str, lease: Lease | AsyncLease) -> str | None:
     inner = lease._inner if isinstance(lease, Lease) else lease
     # A lease that is revoked when the client closes is one that the client has created for itself.
-    return None if inner._goes_with_client or _is_inner(lease) else name
+    return None if inner._revoke_on_close or _is_inner(lease) else name
 
 
 def _name_for_member(name: str, member: Contender[Any] | AsyncContender) -> str | None:
     inner = member._inner if isinstance(member, Contender) else member
     # A schedule passes such a lease of the client's own to its contender.
-    is_of_a_schedule = inner._lends is not None and inner._lends._goes_with_client
+    is_of_a_schedule = inner._borrowed_lease is not None and inner._borrowed_lease._revoke_on_close
     if is_of_a_schedule or _is_inner(member):
         return None
     if isinstance(inner, AsyncElection):
@@ -158,7 +158,7 @@ def _name_for_member(name: str, member: Contender[Any] | AsyncContender) -> str 
 
 def _is_inner(subject: object) -> bool:
     """Whether this is the asyncio object inside a blocking one, which has the span. It then runs on a `Runner`."""
-    return isinstance(subject, AsyncLease | AsyncContender) and isinstance(subject._home, Runner)
+    return isinstance(subject, AsyncLease | AsyncContender) and isinstance(subject._engine_provider, Runner)
 
 
 def _noting_batch(start: Function) -> Function:

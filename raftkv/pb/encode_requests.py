@@ -9,7 +9,7 @@ from functools import lru_cache
 from typing import Final
 
 from raftkv.pb import store_pb2, tags
-from raftkv.pb.varint import rare_varint, varint
+from raftkv.pb.varint import uncached_varint, varint
 
 _KEY_AND_VALUE: Final = tags.REQUEST_KEY + b"%b%b" + tags.PUT_VALUE + b"%b%b"
 
@@ -39,9 +39,9 @@ def _request_head(operation: str, request_bytes: int) -> bytes:
 
 def sequence_field(sequence: int) -> bytes:
     """Encode the number of a write, by which servers recognize a retry."""
-    return tags.COMMAND_SEQUENCE + rare_varint(sequence)
+    return tags.COMMAND_SEQUENCE + uncached_varint(sequence)
 
 
 def settled_below_field(sequence: int) -> bytes:
     """Encode the promise that the client will retry no write with a lower number."""
-    return tags.COMMAND_SETTLED_BELOW + rare_varint(sequence)
+    return tags.COMMAND_SETTLED_BELOW + uncached_varint(sequence)

@@ -15,7 +15,7 @@ from itertools import chain
 from typing import Final
 
 from raftkv.pb import mvcc_pb2, rpc_pb2, tags
-from raftkv.pb.varint import VARINT_BYTES_MAX, rare_varint, varint
+from raftkv.pb.varint import VARINT_BYTES_MAX, uncached_varint, varint
 
 _RESULTS: Final = {
     "range": tags.RESULT_RANGE,
@@ -52,7 +52,7 @@ def header_field(cluster_id: int, member_id: int, term: int, revision: int) -> b
 
 def put_responses(cluster_id: int, member_id: int, term: int, revisions: Iterable[int]) -> list[bytes]:
     before, after = _header_around_revision(cluster_id, member_id, term)
-    return [before[len(revision)] + revision + after for revision in map(rare_varint, revisions)]
+    return [before[len(revision)] + revision + after for revision in map(uncached_varint, revisions)]
 
 
 @lru_cache(maxsize=4)
@@ -78,13 +78,13 @@ def revision_header(revision: int) -> bytes:
 
 def txn_start(revision: int, *, succeeded: bool) -> bytes:
     """Return a TxnResponse without results, whose header has only the revision."""
-    encoded = rare_varint(revision)
+    encoded = uncached_varint(revision)
     return _REVISION_HEADS[len(encoded)] + encoded + (_SUCCEEDED if succeeded else b"")
 
 
 def put_result(revision: int) -> bytes:
     """Return the result of a put without options in a TxnResponse."""
-    encoded = rare_varint(revision)
+    encoded = uncached_varint(revision)
     return _PUT_RESULT_HEADS[len(encoded)] + encoded
 
 
@@ -125,7 +125,7 @@ def event_field(stored: bytes, previous: bytes | None, *, is_put: bool) -> bytes
 
 def put_answers(revisions: Iterable[int]) -> bytes:
     """Return the answers to plain puts in a BatchResponse."""
-    return b"".join([_PUT_HEADS[len(revision)] + revision for revision in map(rare_varint, revisions)])
+    return b"".join([_PUT_HEADS[len(revision)] + revision for revision in map(uncached_varint, revisions)])
 
 
 def answer_head(operation: str, size: int) -> bytes:

@@ -27,7 +27,7 @@ class _Campaign:
 
     __slots__ = ("_votes",)
     wants_flush = False
-    prize: ClassVar[Transition]
+    on_win: ClassVar[Transition]
     """The transition that follows when a majority has voted for this node."""
     is_pre_vote: ClassVar[bool]
 
@@ -64,7 +64,7 @@ class _Campaign:
         self._votes.setdefault(voter, granted)
         match vote_result(state.membership, self._votes):
             case VoteResult.WON:
-                return self.prize
+                return self.on_win
             case VoteResult.LOST:
                 return ToFollower(state.term)
             case VoteResult.TIED:
@@ -91,7 +91,7 @@ class PreCandidate(_Campaign):
     """
 
     name = RoleName.PRE_CANDIDATE
-    prize = ToCandidate()
+    on_win = ToCandidate()
     is_pre_vote = True
     __slots__ = ("_has_explained", "has_yielded")
 
@@ -162,7 +162,7 @@ class Candidate(_Campaign):
     """
 
     name = RoleName.CANDIDATE
-    prize = ToLeader()
+    on_win = ToLeader()
     is_pre_vote = False
     __slots__ = ("_asked", "_is_tied")
 

@@ -27,7 +27,7 @@ from raftkv.errors import ConfigError, RequestError
 from raftkv.pb import auth_pb2, paths, rpc_pb2, store_pb2
 from raftkv.server.calls.context import Context
 from raftkv.state.command_table import CLIENT_COMMANDS
-from raftkv.system.log_output import trouble_of, write_some
+from raftkv.system.log_output import write_problem_of, write_some
 
 log = logging.getLogger("raftkv.server")
 
@@ -70,7 +70,19 @@ READS: Final = frozenset(
 _AUDITED_FIELDS: Final = {
     type(getattr(store_pb2.Command(), name)): row.audited_fields for name, row in CLIENT_COMMANDS.items()
 }
-_TOLD: Final = ("key", "range_end", "name", "user", "role", "ID", "lease", "revision", "targetID", "action", "alarm")
+_LOGGED_FIELDS: Final = (
+    "key",
+    "range_end",
+    "name",
+    "user",
+    "role",
+    "ID",
+    "lease",
+    "revision",
+    "targetID",
+    "action",
+    "alarm",
+)
 """The only fields of a request that are logged. Passwords and values are not among them."""
 _RIGHTS: Final = {number: name for name, number in auth_pb2.Permission.Type.items()}
 
@@ -106,7 +118,7 @@ class AuditLog:
     @property
     def trouble(self) -> str:
         """The reason why the log cannot be written at present; empty if it can."""
-        return trouble_of(self._writing_since, self._error)
+        return write_problem_of(self._writing_since, self._error)
 
     def note(self, path: str, request: Message | None, error: BaseException | None, context: Context) -> None:
         """Write a call and its result to the audit log."""
@@ -121,7 +133,7 @@ class AuditLog:
             "cn": context.common_name,
             "address": context.address,
             "method": path.rpartition(".")[2],
-            **({} if request is None else told(request)),
+            **({} if request is None else fields_to_log(request)),
             "result": _result_of(error),
         }
         self._lines.put(json.dumps(line, separators=(",", ":")).encode() + b"\n")
@@ -189,12 +201,12 @@ class AuditLog:
             full.close()
 
 
-def told(request: Message) -> dict[str, Any]:
+def fields_to_log(request: Message) -> dict[str, Any]:
     """Return the fields of a request that belong in the audit log."""
     if isinstance(request, rpc_pb2.AuthRoleGrantPermissionRequest):
         right = _RIGHTS.get(request.perm.permType, request.perm.permType)
-        return {"name": request.name, "right": right, **told(request.perm)}
-    found = {field.name: _shown(value) for field, value in request.ListFields() if field.name in _TOLD}
+        return {"name": request.name, "right": right, **fields_to_log(request.perm)}
+    found = {field.name: _shown(value) for field, value in request.ListFields() if field.name in _LOGGED_FIELDS}
     if "user" in found:  # In the audit log, `user` is the caller, so a request's field `user` becomes `name`.
         found["name"] = found.pop("user")
     if (audited_fields := _AUDITED_FIELDS.get(type(request))) is not None:

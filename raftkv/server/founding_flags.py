@@ -22,7 +22,7 @@ from raftkv.system.process import LOCAL_CLUSTER_VARIABLE
 
 log = logging.getLogger("raftkv.server")
 
-LOOK_S: Final = 5.0
+CHECK_INTERVAL_S: Final = 5.0
 
 
 def with_founding_flags(config: ServerConfig, *, join: str) -> ServerConfig:
@@ -60,4 +60,4 @@ async def warn_of_founding_flags(
             note = founding_note(config.name, node.raft.node_id, node.members)
             log.warning("%s: %s", note.what, note.mend)
             return
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(CHECK_INTERVAL_S)

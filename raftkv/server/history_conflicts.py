@@ -29,7 +29,7 @@ from typing import Final
 
 from raftkv.lineage import LogSummary, contains_writes, is_ahead
 
-HOMELESS_S: Final = 5.0
+LEADERLESS_MAX_S: Final = 5.0
 """Time in which a member of a working cluster finds its leader, after a start or in an election."""
 
 
@@ -126,8 +126,8 @@ class Verdict(Enum):
 def decide(facts: Facts, report: Report) -> Verdict:
     if _can_do_without_stranger(facts):
         # Only a quorum without any write can be outdated. It has started without its volumes, and the peer has them.
-        is_homeless = isinstance(report, Differs) and report.other_leaderless_s > HOMELESS_S
-        return Verdict.STOP_FOR_GOOD if is_homeless and is_ahead(facts.other, facts.own) else Verdict.CONTINUE
+        is_long_leaderless = isinstance(report, Differs) and report.other_leaderless_s > LEADERLESS_MAX_S
+        return Verdict.STOP_FOR_GOOD if is_long_leaderless and is_ahead(facts.other, facts.own) else Verdict.CONTINUE
     if isinstance(report, Removes) and report.is_survivor and _is_quorum(facts.other):
         return Verdict.STOP_FOR_GOOD
     if _is_quorum(facts.own) and _is_quorum(facts.other) and _are_apart(facts):
@@ -155,7 +155,7 @@ def _is_quorum(summary: LogSummary) -> bool:
 
 
 def _may_be_quorum(facts: Facts) -> bool:
-    is_electing = facts.has_quorum_left and facts.leaderless_s <= HOMELESS_S
+    is_electing = facts.has_quorum_left and facts.leaderless_s <= LEADERLESS_MAX_S
     return facts.own.voters > 1 and (facts.own.is_serving or is_electing)
 
 
@@ -171,7 +171,7 @@ def _continue(facts: Facts) -> Verdict:
 
 def _if_it_differs(facts: Facts, report: Differs) -> Verdict:
     own, other = facts.own, facts.other
-    is_other_electing = other.voters > 1 and not other.is_serving and report.other_leaderless_s <= HOMELESS_S
+    is_other_electing = other.voters > 1 and not other.is_serving and report.other_leaderless_s <= LEADERLESS_MAX_S
     if report.has_twin or (_may_be_quorum(facts) and _is_quorum(other)) or (_is_quorum(own) and is_other_electing):
         return Verdict.CONTINUE
     if is_ahead(other, own):

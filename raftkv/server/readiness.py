@@ -20,7 +20,7 @@ READ_AGAIN_S = 0.1
 
 async def wait_until_ready(node: Node, publishing: asyncio.Future[None], voters: VoterWatch) -> None:
     """Wait until the member is ready, or has stopped. `publishing` writes its URLs to the member table."""
-    await voters_kept(node)  # The settings are current after this read.
+    await read_voters_setting(node)  # The settings are current after this read.
     now = asyncio.get_running_loop().time
     end = now() + ANNOUNCE_S
     while not node.stopped.done() and now() < end:
@@ -41,7 +41,7 @@ def awaits_vote(node: Node, voters: VoterWatch) -> bool:
     return len(membership.voters) < voters.voters_certain or membership.is_voter(own)
 
 
-async def voters_kept(node: Node) -> int:
+async def read_voters_setting(node: Node) -> int:
     """Wait for a linearizable read of the number of voters that the cluster keeps; 0: not set, or the node stopped."""
     while not node.stopped.done():
         with suppress(RequestError):

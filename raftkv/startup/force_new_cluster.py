@@ -11,7 +11,7 @@ outside the cluster (`raftkv.node.tie_breaker`). If another member has continued
 the new term in the record.
 
 The others might have had later writes. The last entry is therefore a *jump*, which bumps the revision and ends the
-leases (`raftkv.state.machine.jumps`). `Fencing` has its options. The jump begins a new *timeline*, by which clients
+leases (`raftkv.state.machine.jumps`). `JumpOptions` has its options. The jump begins a new *timeline*, by which clients
 notice lost writes (`raftkv.net.timelines`). All entries are applied here, because no client may find the member before
 the jump.
 
@@ -41,8 +41,8 @@ from raftkv.server.tie_breakers import Credentials, open_record
 from raftkv.startup.bootstrap import ask_members, dial_address_of
 from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine import MemberTable, StateMachine
-from raftkv.state.machine.application import own_batch
-from raftkv.state.machine.jumps import Fencing, term_by_clock
+from raftkv.state.machine.application import own_proposal
+from raftkv.state.machine.jumps import JumpOptions, term_by_clock
 from raftkv.state.machine.members import after_entries
 from raftkv.state.machine.replay import replay_entries
 from raftkv.state.machine.skipping import Skips
@@ -78,7 +78,7 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
             "--force-new-cluster is ignored: it was carried out before. Leave it out, or remove %s to repeat it", done
         )
         return False
-    fencing = Fencing(
+    fencing = JumpOptions(
         keeps_revision=config.keep_revision,
         keeps_leases=config.keep_leases,
         bump_revision=config.bump_revision,
@@ -121,7 +121,7 @@ def _jump_entry(after: Entry, jump: store_pb2.Jump, table: MemberTable, cluster_
     jump.revision_min = table.pending_jump.revision_min if table.pending_jump else 0
     jump.parent = timeline_of(cluster_id, table.branches)
     jump.timeline = secrets.randbits(64) or 1
-    data = own_batch(store_pb2.Command(raise_version=CLUSTER_VERSION), store_pb2.Command(jump=jump))
+    data = own_proposal(store_pb2.Command(raise_version=CLUSTER_VERSION), store_pb2.Command(jump=jump))
     return Entry(after.index + 1, after.term, EntryKind.COMMANDS, data)
 
 

@@ -17,7 +17,7 @@ from raftkv.errors import DataDirError
 from raftkv.lineage import UNKNOWN
 from raftkv.net.addresses import are_urls, dial_address, has_wildcard, host_of, is_loopback, port_of
 from raftkv.net.connecting import resolved
-from raftkv.net.lookup import SILENT_S, can_move, was_recalled
+from raftkv.net.lookup import SILENT_S, is_dns_name, was_recalled
 from raftkv.pb import peer_pb2
 from raftkv.startup.bootstrap import member_at_own_address
 from raftkv.startup.reachable import is_this_host
@@ -52,7 +52,7 @@ async def moved_urls(config: ServerConfig, rosters: Iterable[peer_pb2.Roster]) -
 
 async def _leads_here(config: ServerConfig, url: str) -> bool:
     # A host name that a name server resolves can move to another host.
-    if url in config.listen_peer_urls and not (are_urls([url]) and can_move(host_of(url))):
+    if url in config.listen_peer_urls and not (are_urls([url]) and is_dns_name(host_of(url))):
         return True
     listened = [one for one in config.listen_peer_urls if are_urls([one, url]) and port_of(one) == port_of(url)]
     if not listened:

@@ -12,7 +12,7 @@ from raftkv.net.addresses import is_tls
 from raftkv.node import Node
 from raftkv.pb import store_pb2
 from raftkv.server import Server
-from raftkv.server.readiness import voters_kept
+from raftkv.server.readiness import read_voters_setting
 from raftkv.startup.join import CALL_S, client_to_join, uses_tls
 from raftkv.state.machine import MemberTable
 from raftkv.state.machine.successors import has_lost_vote
@@ -33,7 +33,7 @@ async def vote_when_ready(server: Server, join: str, *, promotes_itself: bool) -
     if join and not node.raft.membership.is_voter(own):
         await server.wait_for_voters_flag()
     while (join or _has_lost_vote(node)) and not node.stopped.done():
-        if await voters_kept(node):
+        if await read_voters_setting(node):
             if not _has_lost_vote(node):
                 log.info("the cluster decides whether this member votes: raftkv cluster-size")
                 return

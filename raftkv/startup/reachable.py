@@ -47,7 +47,7 @@ def find_reachable_host(config: ServerConfig, own_addresses: Sequence[str]) -> s
     )
 
 
-def are_same_places(urls: Collection[str], others: Collection[str]) -> bool:
+def lead_to_same_addresses(urls: Collection[str], others: Collection[str]) -> bool:
     """Return whether two lists of URLs lead to the same ports of the same hosts, after looking up their names."""
     if set(urls) == set(others):
         return True
@@ -55,13 +55,13 @@ def are_same_places(urls: Collection[str], others: Collection[str]) -> bool:
         map(has_wildcard, others)
     ):
         return False  # The two lists of URLs contain different ports, or a URL has a wildcard address.
-    places, other_places = [_places(url) for url in urls], [_places(url) for url in others]
+    places, other_places = [_resolved_addresses(url) for url in urls], [_resolved_addresses(url) for url in others]
     return all(any(one & other for other in other_places) for one in places) and all(
         any(one & other for one in places) for other in other_places
     )
 
 
-def _places(url: str) -> set[tuple[str, str, object]]:
+def _resolved_addresses(url: str) -> set[tuple[str, str, object]]:
     """Return all addresses of the host in a URL, each with the scheme and the port of the URL."""
     scheme, _, address = url.partition("://")
     port = address.rpartition(":")[2]

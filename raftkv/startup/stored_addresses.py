@@ -1,6 +1,6 @@
 """Keeps a member's cached DNS answers current, and stores them, so that it can restart without a name server.
 
-`raftkv.net.lookup` holds the answers: `recall` loads them, and `look_ahead` looks names up in advance. The file is only
+`raftkv.net.lookup` holds the answers: `recall` loads them, and `prefetch_addresses` looks names up in advance. The file is only
 a cache. Its name is hidden, so it does not count as data.
 """
 
@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftkv.net.addresses import are_urls, host_of
-from raftkv.net.lookup import answers, look_ahead, recall
+from raftkv.net.lookup import answers, prefetch_addresses, recall
 from raftkv.startup.reachable import is_this_host, own_addresses
 from raftkv.storage.files import OS_FILES, read_file, replace_file
 
@@ -35,7 +35,7 @@ def recall_addresses(data_dir: Path) -> None:
     """
     try:
         stored = json.loads(read_file(OS_FILES, data_dir / FILE, bytes_max=BYTES_MAX))
-        moved = set(stored["own"]).symmetric_difference(_place(stored["names"]))
+        moved = set(stored["own"]).symmetric_difference(_addresses_of_this_host(stored["names"]))
         names = {
             host: list(map(_socket_address, found))
             for host, found in stored["names"].items()
@@ -44,10 +44,10 @@ def recall_addresses(data_dir: Path) -> None:
     except (OSError, ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return  # A missing or damaged file costs only the lookups.
     recall(names)
-    look_ahead(stored["names"])
+    prefetch_addresses(stored["names"])
 
 
-def _place(names: dict[str, list[str]]) -> list[str]:
+def _addresses_of_this_host(names: dict[str, list[str]]) -> list[str]:
     """Return the addresses that change if this host moves. The cluster might use a network without the default route."""
     return own_addresses()[:1] + sorted(filter(is_this_host, set().union(*names.values())))
 
@@ -62,7 +62,7 @@ async def keep_addresses(data_dir: Path, urls: Callable[[], Iterable[str]]) -> N
     stored: dict[str, set[str]] = {}
     has_failed = False
     while True:
-        look_ahead(host_of(url) for url in urls() if are_urls([url]))
+        prefetch_addresses(host_of(url) for url in urls() if are_urls([url]))
         names = {host: [address[0] for _, address in found] for host, found in answers().items()}
         current = {host: set(found) for host, found in names.items()}  # Name servers rotate the order.
         if current != stored:
@@ -77,5 +77,5 @@ async def keep_addresses(data_dir: Path, urls: Callable[[], Iterable[str]]) -> N
 
 
 def _store(data_dir: Path, names: dict[str, list[str]]) -> None:
-    text = json.dumps({"own": _place(names), "names": names})
+    text = json.dumps({"own": _addresses_of_this_host(names), "names": names})
     replace_file(OS_FILES, data_dir, f"{FILE}.tmp", FILE, text.encode())

@@ -47,7 +47,7 @@ _NOT_DATA: Final = frozenset(
 node's log of events in `flight` (`flight_file`) can cover several members that have used the directory one after the
 other.
 """
-_ETCDS: Final = "member"
+_ETCD_SUBDIRECTORY: Final = "member"
 """A directory with this subdirectory is a data directory of etcd."""
 _FORMAT_FILE_BYTES_MAX: Final = 64 * 1024
 RUNS_KEPT: Final = 256
@@ -259,12 +259,12 @@ def _open_locked(
         return _reopen(path, _next_run(found, random_bytes), create, files)
     if create is None:
         raise DataDirError(f"{path} was never completely created; start its member to do that")
-    found = found or _Description(create, _draw(random_bytes), incarnation=0, complete=False)
+    found = found or _Description(create, _random_id(random_bytes), incarnation=0, complete=False)
     return _create(path, replace(_next_run(found, random_bytes), identity=create), wal_options, files, random_bytes)
 
 
 def _next_run(found: _Description, random_bytes: RandomBytes) -> _Description:
-    run_ids = (*found.run_ids, _draw(random_bytes))[-RUNS_KEPT:]
+    run_ids = (*found.run_ids, _random_id(random_bytes))[-RUNS_KEPT:]
     return replace(found, incarnation=found.incarnation + 1, run_ids=run_ids)
 
 
@@ -282,7 +282,7 @@ def _refuse_foreign_data(path: Path, files: FileSystem) -> None:
     names = set(files.listdir(path))
     if FORMAT_FILE in names:
         return
-    if _ETCDS in names:
+    if _ETCD_SUBDIRECTORY in names:
         raise DataDirError(
             f"{path} is a data directory of etcd, which raftkv does not read: start with another one, and copy the running etcd "
             "with raftkv migrate etcd://HOST:PORT"
@@ -426,7 +426,7 @@ def _read(path: Path, files: FileSystem) -> _Description:
         raise DataLostError(f"{file} is damaged: {error}") from error
 
 
-def _draw(random_bytes: RandomBytes) -> int:
+def _random_id(random_bytes: RandomBytes) -> int:
     """Return a random 64-bit number that is not 0."""
     return int.from_bytes(random_bytes(8), "big") or 1
 

@@ -115,7 +115,7 @@ class FlightFile:
             self._begin_after(_segments(self._directory, self._files))
             self._read_earlier()
         except OSError as error:
-            self._say(error)
+            self._log_error(error)
         earlier = list(self._lines)
         self._thread.start()
         return earlier
@@ -185,7 +185,7 @@ class FlightFile:
                     self._sync()
                 self._error = None
             except OSError as error:
-                self._say(error)
+                self._log_error(error)
                 self._give_up_handle()
                 if is_closing:
                     return
@@ -275,12 +275,12 @@ class FlightFile:
             try:
                 self._files.close(handle)
             except OSError as error:
-                self._say(error)
+                self._log_error(error)
 
     def _path(self, number: int) -> Path:
         return self._directory / f"{number:016d}.jsonl"
 
-    def _say(self, error: OSError) -> None:
+    def _log_error(self, error: OSError) -> None:
         text = error.strerror or str(error)
         if text != self._error:
             self._error = text

@@ -26,7 +26,7 @@ from raftkv.system.daemon_call import DaemonCall
 
 WAITING_BYTES_MAX: Final = 2 << 20
 """Beyond this, the oldest lines are dropped, because the newest might give the reason for a stop."""
-PATIENCE_S: Final = 0.01
+WRITE_WAIT_S: Final = 0.01
 """Time in each second for which callers wait, so that a working log has a line before its consequences, or a kill."""
 BLOCKED_S: Final = 2.0
 """An output counts as blocked if opening it, or one write, takes this long."""
@@ -40,7 +40,7 @@ outputs: Final[list[LogOutput]] = []
 
 
 class LogOutput(io.TextIOBase):
-    """A text stream whose `write` never fails, and waits at most `PATIENCE_S`.
+    """A text stream whose `write` never fails, and waits at most `WRITE_WAIT_S`.
 
     Args:
         name: such as `stderr`, or a path.
@@ -67,14 +67,14 @@ class LogOutput(io.TextIOBase):
         self._error = ""
         self._is_torn = False
         """Whether a write has failed in the middle of a line."""
-        self._patience_s, self._patience_at = PATIENCE_S, time.monotonic()
+        self._patience_s, self._patience_at = WRITE_WAIT_S, time.monotonic()
         threading.Thread(target=self._run, name="raftkv-log", daemon=True).start()
         outputs.append(self)
 
     @property
     def trouble(self) -> str:
         """Why the output cannot be written at present; empty if it can."""
-        return trouble_of(self._writing_since, self._error)
+        return write_problem_of(self._writing_since, self._error)
 
     def write(self, text: str) -> int:
         data = text.encode(self.encoding, self.errors)
@@ -114,7 +114,7 @@ class LogOutput(io.TextIOBase):
     def _wait_briefly(self) -> None:
         began = time.monotonic()
         if began - self._patience_at > 1:
-            self._patience_s, self._patience_at = PATIENCE_S, began
+            self._patience_s, self._patience_at = WRITE_WAIT_S, began
         if self._patience_s > 0:
             self.drain(self._patience_s)
             self._patience_s -= time.monotonic() - began
@@ -169,7 +169,7 @@ class LogOutput(io.TextIOBase):
         return data
 
 
-def trouble_of(writing_since: float | None, last_error: str) -> str:
+def write_problem_of(writing_since: float | None, last_error: str) -> str:
     """Return why a log is not written at present; empty if it is."""
     is_blocked = writing_since is not None and time.monotonic() - writing_since > BLOCKED_S
     return "it blocks" if is_blocked else last_error
@@ -180,7 +180,7 @@ def write_some(descriptor: int, data: bytes) -> int:
     while True:
         with suppress(BlockingIOError):  # Another process can make a shared pipe non-blocking.
             return os.write(descriptor, data)
-        time.sleep(PATIENCE_S)
+        time.sleep(WRITE_WAIT_S)
 
 
 class LogFile:

@@ -18,7 +18,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Seque
 from contextlib import asynccontextmanager, suppress
 
 from raftkv.net.connecting import resolved
-from raftkv.net.lookup import PATIENCE_MIN_S, is_ip_address
+from raftkv.net.lookup import LOOKUP_WAIT_MIN_S, is_ip_address
 
 DIAL_WAIT_S = 0.1
 """Timeout of a lookup, or of an attempt to connect to a nearby peer. A refusal is reported long before it ends."""
@@ -66,7 +66,7 @@ async def _ports_of(addresses: Iterable[str]) -> list[tuple[str, int]]:
                 found.append((host, port))
                 continue
             async with asyncio.timeout(DIAL_WAIT_S):
-                found += [one[:2] for _, one in await resolved(host, port, PATIENCE_MIN_S)]
+                found += [one[:2] for _, one in await resolved(host, port, LOOKUP_WAIT_MIN_S)]
     return found
 
 

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Protocol
 
 from raftkv.errors import PeerDataError, PeerDiverged, PeerError, PeerTooOld
-from raftkv.net.hindrance import Hindered, Hindrance
+from raftkv.net.hindrance import ErrorWithKind, FailureKind
 from raftkv.pb import peer_pb2
 from raftkv.raft.types import NodeId
 from raftkv.transport.events import Removed
@@ -25,10 +25,10 @@ PROTOCOL_LOWEST, PROTOCOL_HIGHEST = 5, 5
 """Lowest and highest version of the peer protocol that this node supports."""
 
 
-class UnsupportedRelease(PeerError, Hindered):
+class UnsupportedRelease(PeerError, ErrorWithKind):
     """A peer is older than `OLDEST_RELEASE`. `PeerTooOld` would stop it, although its cluster can go on without this node."""
 
-    hindrance = Hindrance.OLD_RELEASE
+    hindrance = FailureKind.OLD_RELEASE
 
     def __init__(self, member: NodeId) -> None:
         super().__init__(

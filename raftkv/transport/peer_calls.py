@@ -12,7 +12,7 @@ from typing import Any, Final, Literal
 from google.protobuf.message import DecodeError, Message
 
 from raftkv.errors import Code, Outcome, PeerError, RequestError, Unavailable, request_error
-from raftkv.net.hindrance import Hindrance
+from raftkv.net.hindrance import FailureKind
 from raftkv.net.listeners.call import Call, Response
 from raftkv.net.listeners.rpc import MethodCounts, Rpc, parsed
 from raftkv.pb import rpc_pb2
@@ -58,7 +58,7 @@ async def call_method(
             response = await stream.receive()
         return method.response_type.FromString(response)
     except TimeoutError:
-        raise NotConnected(f"no response within {timeout_s:g} s").because(Hindrance.SILENCE) from None
+        raise NotConnected(f"no response within {timeout_s:g} s").because(FailureKind.SILENCE) from None
     except DecodeError:
         raise RequestError("malformed response", code=Code.INTERNAL) from None
     except PeerError:

@@ -95,7 +95,7 @@ async def send_snapshot(
                 if stream.ended.done():  # The receiver has ended the stream, and `receive` below raises the reason.
                     break
                 stream.send(chunk.SerializeToString())
-                await _while_progressing(stream, stream.room, chunk_timeout_s)
+                await _while_progressing(stream, stream.wait_until_writable, chunk_timeout_s)
         stream.finish()
         result = peer_pb2.SnapshotResult.FromString(await _while_progressing(stream, stream.receive, result_timeout_s))
     except PeerError:

@@ -17,7 +17,7 @@ from google.protobuf.message import DecodeError
 
 from raftkv import wire
 from raftkv.errors import PeerDataError, PeerDiverged, PeerError
-from raftkv.net.hindrance import Hindered, Hindrance
+from raftkv.net.hindrance import ErrorWithKind, FailureKind
 from raftkv.net.listeners.served import Port
 from raftkv.pb import peer_pb2
 from raftkv.raft.messages import Message
@@ -39,7 +39,7 @@ from raftkv.transport.events import (
 )
 from raftkv.transport.failure_detection import has_died
 from raftkv.transport.handshake import Handshake, UnsupportedRelease
-from raftkv.transport.link import PeerLink, Pieces
+from raftkv.transport.link import FrameAssembler, PeerLink
 from raftkv.transport.link_monitor import LinkMonitor
 from raftkv.transport.packed import packed_in, unpack
 from raftkv.transport.peer_stream import CLOSED, NotConnected, PeerStream, StreamRefused
@@ -121,7 +121,7 @@ class Streams:
                 continue
             except PeerError as error:
                 reason = str(error)
-                hindrance = error.hindrance if isinstance(error, Hindered) else Hindrance.REJECTED
+                hindrance = error.hindrance if isinstance(error, ErrorWithKind) else FailureKind.REJECTED
                 wait_s = min(2 * wait_s, REDIAL_MAX_S) if isinstance(error, NotConnected) else REFUSED_REDIAL_S
                 if isinstance(error, UnsupportedRelease):
                     self._log_once(log, f"refused {link.name} at {link.address}", reason)
@@ -163,7 +163,7 @@ class Streams:
             if self._node_id < link.node or not link.is_connected:  # Of two streams, that of the smaller ID stays.
                 await self._run(link, stream, first.hello)
         except TimeoutError:
-            raise NotConnected("no Hello was received").because(Hindrance.SILENCE) from None
+            raise NotConnected("no Hello was received").because(FailureKind.SILENCE) from None
         finally:
             stream.close()
 
@@ -172,12 +172,12 @@ class Streams:
     def accept(self, port: Port, number: int) -> PeerStream:
         """Accept a stream from a peer."""
         port.write_at_once()
-        stream = PeerStream(port.connection, number, is_dialed=True)
+        stream = PeerStream(port.connection, number, is_incoming=True)
         stream.socket, stream.abort_connection = port.socket, port.abort
-        stream.task = self._start(self._welcome(stream, port.name), f"raftkv-peer-{port.name}")
+        stream.task = self._start(self._check_and_run(stream, port.name), f"raftkv-peer-{port.name}")
         return stream
 
-    async def _welcome(self, stream: PeerStream, caller: str) -> None:
+    async def _check_and_run(self, stream: PeerStream, caller: str) -> None:
         try:
             async with asyncio.timeout(stream.extended(HELLO_WAIT_S)):
                 first = _frame_of(await stream.receive())
@@ -216,7 +216,7 @@ class Streams:
         """Check a caller, and record its data. Raises PeerError if it is refused."""
         self._handshake.check(hello, known=self._links)
         link = self._links[hello.sender]
-        replaces_call_back = link.node < self._node_id and link.stream is not None and not link.stream.is_dialed
+        replaces_call_back = link.node < self._node_id and link.stream is not None and not link.stream.is_incoming
         await self._clones.check(link, hello, is_stream=is_stream and not replaces_call_back)
         await self._handshake.record_identity(hello)
         # Check the peer again, because members might have been added or removed since the first check.
@@ -256,8 +256,8 @@ class Streams:
     async def _run(self, link: PeerLink, stream: PeerStream, hello: peer_pb2.Hello) -> None:
         """Send and receive messages until the stream ends, and then report an event to the node."""
         reason = CLOSED
-        pace = LinkMonitor(link.node, stream, self._report)
-        link.attach(stream, pace)
+        monitor = LinkMonitor(link.node, stream, self._report)
+        link.attach(stream, monitor)
         has_restarted = bool(link.run_id) and link.run_id != hello.run_id
         link.run_id = hello.run_id
         link.version_known = hello.cluster_version_highest
@@ -268,16 +268,18 @@ class Streams:
         self._report(PeerConnected(link.node, has_restarted))
         log.debug("connected with %s", link.name)
         try:
-            pace.start()
+            monitor.start()
             watch_path(stream)
-            stream.start_receiving(partial(self._receive, link, stream, pace, Pieces()), link.flush, pace.arriving)
+            stream.start_receiving(
+                partial(self._receive, link, stream, monitor, FrameAssembler()), link.flush, monitor.arriving
+            )
             while not stream.ended.done():
-                await self._watch(link, stream, KEEPALIVE_S + 2 * pace.round_trip_s)
+                await self._watch(link, stream, KEEPALIVE_S + 2 * monitor.round_trip_s)
             reason = stream.ended.result()
         finally:
-            pace.stop()
+            monitor.stop()
             if link.detach(stream, reason):
-                self._report_loss(link, reason, pace.round_trip_s)
+                self._report_loss(link, reason, monitor.round_trip_s)
 
     def announce(self, links: Iterable[PeerLink]) -> None:
         """Send this member's log summary to these peers. If a peer's last log summary conflicts with
@@ -316,7 +318,9 @@ class Streams:
             log.debug("%s does not respond to a ping", link.name)
             stream.close("no response to a ping")
 
-    def _receive(self, link: PeerLink, stream: PeerStream, pace: LinkMonitor, pieces: Pieces, data: bytes) -> None:
+    def _receive(
+        self, link: PeerLink, stream: PeerStream, monitor: LinkMonitor, pieces: FrameAssembler, data: bytes
+    ) -> None:
         try:
             if packed := packed_in(data):
                 messages = [unpack(packed, link.node, self._node_id)]
@@ -324,16 +328,16 @@ class Streams:
                 frame = _frame_of(data)
                 if piece := frame.piece:
                     frame = _frame_of(pieces.add(piece, is_last=frame.is_last_piece) or b"")
-                pace.receive(frame)
+                monitor.receive(frame)
                 messages = self._decode(link, stream, frame)
         except PeerError as error:
             log.warning("closing the stream with %s: %s", link.name, error)
             stream.close(str(error))
             return
         if pieces.size_bytes:
-            pace.arriving()
+            monitor.arriving()
         else:
-            pace.arrived()
+            monitor.arrived()
         if messages:
             self._report(Received(messages))
 

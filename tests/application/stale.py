@@ -11,7 +11,7 @@ from raftkv import KeyValue, LeaseLost, NotFound
 from raftkv.aio import AsyncClient, AsyncElection
 from raftkv.client import calls
 from raftkv.client.coordination import lease_calls
-from raftkv.client.coordination.loop_tasks import repeated
+from raftkv.client.coordination.loop_tasks import perform_with_retries
 from raftkv.client.scheduling.job_store import JobStore
 from tests.application.context import PATIENCE_S, Context, Step, together
 from tests.application.history import require
@@ -33,7 +33,9 @@ async def _depose(run: Context, kv: AsyncClient, name: str) -> None:
             await kv.delete(item.key)
         elif item.lease:
             with suppress(NotFound):
-                await repeated(kv.sender.home, partial(lease_calls.revoke, item.lease), run.setting.timeout_s)
+                await perform_with_retries(
+                    kv.sender.engine_provider, partial(lease_calls.revoke, item.lease), run.setting.timeout_s
+                )
 
 
 async def _lost(attempt: Awaitable[object]) -> None:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.backup.bases import ImportWatch
+from raftkv.backup.bases import ImportDetector
 
 MB = 10**6
 
 
 def seconds_of_import(log_bytes_at):
-    watch, found = ImportWatch(), []
+    watch, found = ImportDetector(), []
     for second in range(1000):
         watch.sample(log_bytes_at(second), second)
         found += [second] * watch.is_running

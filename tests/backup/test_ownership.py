@@ -46,7 +46,7 @@ def test_a_server_that_fails_the_handshake_is_alive(answer, is_alive):
 
 @pytest.mark.long
 def test_a_take_over_with_wrong_endpoints_learns_from_the_backup_process(caller, archive, tmp_path, monkeypatch):
-    work, init = tmp_path / "work", ownership.ContactWatch.__init__
+    work, init = tmp_path / "work", ownership.ContactDetector.__init__
 
     def begin_and_wait_for_a_read(self, directory):
         init(self, directory)
@@ -54,7 +54,7 @@ def test_a_take_over_with_wrong_endpoints_learns_from_the_backup_process(caller,
         wait_for(lambda: directory.contact_at() != before)
 
     monkeypatch.setattr(ownership, "CONTACT_S", 0.0)
-    monkeypatch.setattr(ownership.ContactWatch, "__init__", begin_and_wait_for_a_read)
+    monkeypatch.setattr(ownership.ContactDetector, "__init__", begin_and_wait_for_a_read)
     flags = ("--work-dir", work, "--data-dir", tmp_path / "new", "--yes", "--prepare-only")
     with backing_up(archive, caller.endpoints, work) as board:
         wait_restored(board)

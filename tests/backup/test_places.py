@@ -28,7 +28,7 @@ def server(s3, monkeypatch):  # noqa: F811 - the fixture
 
 @pytest.fixture
 def bucket(server):
-    with closing(places.place_at("s3://backups")) as place:
+    with closing(places.archive_store_at("s3://backups")) as place:
         yield place
 
 
@@ -169,7 +169,7 @@ def test_root_gives_its_files_to_the_owner_of_the_archive(tmp_path, monkeypatch)
 @pytest.mark.parametrize("address", ["s3:backups", "S3:/backups"])
 def test_a_mistyped_bucket_is_not_a_directory(address):
     with pytest.raises(ConfigError, match="s3://BUCKET/NAME"):
-        places.place_at(address)
+        places.archive_store_at(address)
 
 
 def test_an_empty_name_of_a_key_file_is_refused(archive):

@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from raftkv.backup.times import parse_moment, shown
+from raftkv.backup.times import format_time, parse_moment
 from raftkv.errors import ConfigError
 
 MOMENT = datetime(2026, 5, 22, 9, 3, tzinfo=UTC).timestamp()
@@ -21,7 +21,7 @@ NOW = MOMENT + 5400
         "2026-05-22 11:03 Europe/Berlin",
         "1h30m ago",
         "0.0625d ago",
-        shown(MOMENT),
+        format_time(MOMENT),
     ],
 )
 def test_a_time_is_read_as_people_type_it(text: str) -> None:

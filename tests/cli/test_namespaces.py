@@ -11,7 +11,7 @@ import pytest
 
 from raftkv import connect
 from raftkv.cli.exits import Exit
-from raftkv.cli.namespaces import FOLLOWING
+from raftkv.cli.namespaces import NAMESPACE_COMMANDS
 from raftkv.client.coordination.signatures import this_process
 from raftkv.client.scheduling.periods import RunState
 from tests.client.in_namespace import USER, restrict
@@ -61,7 +61,9 @@ def shop(whole, kv, name):
 def test_every_other_command_refuses_a_namespace_before_it_runs(raftkv, monkeypatch):
     names = [ctx.command_path.removeprefix("raftkv ") for ctx in all_commands()]
     others = [
-        ctx for ctx, name in zip(all_commands(), names, strict=True) if not {name, name.split()[0]} & {*FOLLOWING}
+        ctx
+        for ctx, name in zip(all_commands(), names, strict=True)
+        if not {name, name.split()[0]} & {*NAMESPACE_COMMANDS}
     ]
     for ctx in others:
         monkeypatch.setattr(ctx.command, "callback", lambda **_: pytest.fail("the command has run"))

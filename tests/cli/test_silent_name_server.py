@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 
-from raftkv.cli.clients import HALF, await_names
+from raftkv.cli.clients import HALF_OF_NAMES, await_dns
 from raftkv.cli.options import Settings
 from raftkv.net.caller import Caller, Timeouts
 from raftkv.net.lookup import FIRST_ANSWER_S, answers, name_of
@@ -71,10 +71,10 @@ def test_a_command_waits_for_no_name_that_it_can_do_without(resolver):
     resolver.records.update({"a.test": "127.0.0.1", "b.test": "127.0.0.1"})
     resolver.set("silent", "silent.test")
 
-    await_names(Settings(endpoints=("silent.test:1", "a.test:1", "b.test:1")), share=HALF)
-    await_names(Settings(endpoints=("silent.test:1", "127.0.0.1:1")))
-    await_names(Settings(endpoints=("silent.test:1",), command_timeout=1))
-    await_names(Settings(endpoints=("mistyped.test:1",)))
+    await_dns(Settings(endpoints=("silent.test:1", "a.test:1", "b.test:1")), share=HALF_OF_NAMES)
+    await_dns(Settings(endpoints=("silent.test:1", "127.0.0.1:1")))
+    await_dns(Settings(endpoints=("silent.test:1",), command_timeout=1))
+    await_dns(Settings(endpoints=("mistyped.test:1",)))
 
     assert answers().keys() == {"a.test", "b.test"}
     assert time.monotonic() - name_of("silent.test").asked_at < FIRST_ANSWER_S

@@ -12,7 +12,7 @@ import grpc.aio
 import pytest
 
 from raftkv.client.coordination.leasing import AsyncLease
-from raftkv.client.coordination.loop_tasks import AsyncHome
+from raftkv.client.coordination.loop_tasks import AsyncEngineProvider
 from raftkv.client.operation import Operation
 from raftkv.errors import UNKNOWN_LOGIN, RequestError
 from raftkv.net.timelines import SeenHistory
@@ -353,13 +353,13 @@ class FakeQueue:
         self.gate = asyncio.Event()
         self.gate.set()
         self.refusals: dict[str, RequestError] = {}
-        self.home = AsyncHome(lambda: self)  # type: ignore[arg-type, return-value]
+        self.engine_provider = AsyncEngineProvider(lambda: self)  # type: ignore[arg-type, return-value]
         self._revision = 1
         self._tasks: list[asyncio.Task[None]] = []
 
     async def lease(self) -> AsyncLease:
         """A lease for locks."""
-        lease = AsyncLease(self.home, 1000, timeout=1)
+        lease = AsyncLease(self.engine_provider, 1000, timeout=1)
         await lease.start()
         return lease
 

@@ -108,7 +108,7 @@ async def test_a_grpc_error_has_its_text_and_the_outcome_of_the_write() -> None:
 async def test_a_stream_sends_no_more_than_its_reader_has_room_for() -> None:
     async with echo() as channel:
         call = channel.begin("/test.Echo/Many")
-        call.say(bytes(MEGABYTE // 4))
+        call.send_message(bytes(MEGABYTE // 4))
         await eventually(lambda: call._unread_bytes > 0)
         other = await channel.ask(ECHO, b"goes on", WAIT_S)
         held = call._unread_bytes

@@ -132,7 +132,7 @@ async def test_an_unanswered_direct_write_has_an_unknown_outcome(store: FakeStor
 
 
 async def test_a_slow_response_counts_although_the_call_was_repeated(store: FakeStore, client: raftkv.Client) -> None:
-    client.sender.runner.usable().idle_connection.silence.stall_s = 0.05
+    client.sender.runner.current_engine().idle_connection.silence.stall_s = 0.05
     (first := store.gate).clear()
     putting = asyncio.create_task(asyncio.to_thread(client.put, "k", "v"))
     await eventually(lambda: bool(store.batches))

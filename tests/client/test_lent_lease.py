@@ -31,7 +31,7 @@ async def lease(queue: FakeQueue) -> AsyncLease:
 @pytest.fixture
 def lock(queue: FakeQueue, lease: AsyncLease, monkeypatch: pytest.MonkeyPatch) -> AsyncLock:
     monkeypatch.setattr("raftkv.client.coordination.contender.RELEASE_S", 0.1)
-    return AsyncLock(queue.home, "n", 10, timeout=0.1, wait=None, lease=lease)
+    return AsyncLock(queue.engine_provider, "n", 10, timeout=0.1, wait=None, lease=lease)
 
 
 async def test_cancelling_an_acquire_deletes_its_key_on_a_shared_lease(queue: FakeQueue, lock: AsyncLock) -> None:
@@ -58,7 +58,7 @@ async def test_a_forked_child_does_not_release_the_lock_of_its_parent(
     """A forked child has a copy of the lock object, but the parent still holds the lock."""
     await lock.acquire()
     held = dict(queue.keys)
-    lease.leave_to_parent()
+    lease.after_fork_in_child()
 
     with pytest.raises(raftkv.LeaseLost):
         await lock.end(is_quiet=False)
@@ -160,7 +160,7 @@ async def test_a_lock_whose_release_is_repeated_was_not_lost(queue: FakeQueue, m
         monkeypatch.setattr(queue, "perform", perform)
         raise raftkv.Unavailable("the connection broke", outcome=raftkv.Outcome.UNKNOWN)
 
-    async with AsyncLock(queue.home, "n", 10, timeout=1, wait=None):
+    async with AsyncLock(queue.engine_provider, "n", 10, timeout=1, wait=None):
         monkeypatch.setattr(queue, "perform", lose_first_response)
 
     assert queue.keys == {}
@@ -169,8 +169,8 @@ async def test_a_lock_whose_release_is_repeated_was_not_lost(queue: FakeQueue, m
 @pytest.mark.long
 async def test_locks_that_start_the_same_lease_at_once_share_it(queue: FakeQueue) -> None:
     """A second lease would be renewed until the client is closed, and its lock would never become free."""
-    lease = AsyncLease(queue.home, 1000, timeout=1)
-    locks = [AsyncLock(queue.home, name, 10, timeout=1, wait=None, lease=lease) for name in ("a", "b")]
+    lease = AsyncLease(queue.engine_provider, 1000, timeout=1)
+    locks = [AsyncLock(queue.engine_provider, name, 10, timeout=1, wait=None, lease=lease) for name in ("a", "b")]
     queue.gate.clear()
     acquiring = [asyncio.create_task(lock.acquire()) for lock in locks]
     await eventually(lambda: queue.arrived > 0)
@@ -192,7 +192,7 @@ async def test_a_callback_that_raises_does_not_hide_the_loss_of_a_lease(queue: F
 
     told: list[AsyncLock] = []
     kv = raftkv.aio.connect("127.0.0.1:1")
-    kv.sender.home = queue.home
+    kv.sender.engine_provider = queue.engine_provider
     lease = await kv.lease(1000)
     for name in "abcd":
         await kv.lock(name, lease=lease, on_lost=told.append if name in "ab" else fail).acquire()

@@ -169,14 +169,14 @@ async def test_readers_that_arrive_together_at_raftkv_read_no_keys(node, name, m
 
 @pytest.mark.parametrize(("text", "is_repeated"), [(TOO_MANY_REQUESTS, True), (BATCH_ANSWERS_TOO_LARGE, False)])
 def test_a_waiter_repeats_a_read_only_if_the_node_was_busy(kv, name, monkeypatch, text, is_repeated) -> None:
-    refusals, send = [raftkv.ResourceExhausted(text)], key_queue.repeated
+    refusals, send = [raftkv.ResourceExhausted(text)], key_queue.perform_with_retries
 
     async def refusing(*given):
         if refusals:
             raise refusals.pop()
         return await send(*given)
 
-    monkeypatch.setattr(key_queue, "repeated", refusing)
+    monkeypatch.setattr(key_queue, "perform_with_retries", refusing)
     monkeypatch.setattr(key_queue, "BUSY_PAUSE_S", 0)
 
     with nullcontext() if is_repeated else pytest.raises(raftkv.ResourceExhausted):

@@ -254,17 +254,17 @@ def test_a_client_interrupted_during_its_start_can_start_again(monkeypatch: pyte
 @pytest.mark.long
 def test_forks_do_not_restart_the_tasks_of_the_parent() -> None:
     runner = Runner(Access((f"127.0.0.1:{free_port()}",)), raftkv.Limits())
-    usable: list[bool] = []
+    current_engine: list[bool] = []
 
     class Sending:
-        def use(self, engine: Engine) -> None:
+        def start_on(self, engine: Engine) -> None:
             async def send() -> None:
-                usable.append(runner.usable() is engine)
+                current_engine.append(runner.current_engine() is engine)
 
             engine.spawn(send())
 
-        def end_with_client(self) -> None: ...
-        def leave_to_parent(self) -> None: ...
+        def on_client_close(self) -> None: ...
+        def after_fork_in_child(self) -> None: ...
 
     async def begin(_: Engine) -> None:
         runner.add(Sending())
@@ -275,7 +275,7 @@ def test_forks_do_not_restart_the_tasks_of_the_parent() -> None:
         runner.resume()
         runner.run(lambda _: asyncio.sleep(0))
     runner.close()
-    assert usable == [True]
+    assert current_engine == [True]
 
 
 async def test_a_write_interrupted_before_it_was_queued_is_never_sent(store: FakeStore) -> None:

@@ -43,7 +43,7 @@ WRITES: dict[str, Callable[[Any, str], Any]] = {
 @pytest.mark.long
 @pytest.mark.parametrize("write", ["put", "create", "put_many", "txn"])
 def test_a_write_whose_shared_lease_is_gone_at_its_deadline_has_timed_out(kv, name, write, monkeypatch):
-    monkeypatch.setattr(ttl_leases.ExpiryLeases, "at_hand", lambda *_: 404)
+    monkeypatch.setattr(ttl_leases.ExpiryLeases, "take_cached", lambda *_: 404)
     monkeypatch.setattr(ttl_leases.ExpiryLeases, "_attach", lambda *_: 404)
     monkeypatch.setattr(ttl_leases, "time", SimpleNamespace(monotonic=lambda: math.inf))
 

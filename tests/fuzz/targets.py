@@ -449,11 +449,11 @@ def peer_stream(data, size):
         messages = []
         connection = Connection(lambda _: None, None, Limits(), on_done=lambda: None)
         connection.send_preface()
-        stream = connection.send_request(lambda *given: PeerStream(*given, is_dialed=False), call_headers("/a/b"))
+        stream = connection.send_request(lambda *given: PeerStream(*given, is_incoming=False), call_headers("/a/b"))
         connection.receive(SETTINGS + head_frame(1, HEADERS))
         stream.start_receiving(messages.append, lambda: None)
         if not has_fast_path:
-            connection.try_lone = None
+            connection.try_fast_path = None
         with suppress(Http2Error):
             for piece in pieces_of(data, size):
                 connection.receive(piece)

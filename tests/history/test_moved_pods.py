@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from raftkv.server.history_conflicts import HOMELESS_S
+from raftkv.server.history_conflicts import LEADERLESS_MAX_S
 from raftkv.transport import streams
 from tests.history.scripts import PAIR, THREE, by_id, simulate
 from tests.sim.infrastructure.episodes import write
@@ -80,7 +80,7 @@ def test_a_pod_of_another_installation_stops_no_member(moved, stranger, has_repl
 
         for host in theirs[stranger], ours[moved]:
             host.start()
-            await asyncio.sleep(HOMELESS_S)
+            await asyncio.sleep(LEADERLESS_MAX_S)
 
         assert await cluster.heals_within(1)
         assert await staging.heals_within(1)
@@ -104,7 +104,7 @@ def test_a_pod_of_a_copied_cluster_stops_no_member(layout, writes):
         await gone.stop()
 
         cluster.network.stale[gone.address] = f"{gone.address}.staging"
-        await asyncio.sleep(2 * HOMELESS_S)
+        await asyncio.sleep(2 * LEADERLESS_MAX_S)
 
         assert not any(host.ended for host in others + staging.hosts)
         await write(cluster, others[0])

@@ -49,8 +49,8 @@ def test_the_endpoint_of_a_removed_member_is_dropped_but_never_counts_as_given()
 
     assert discovery.learned == ("n3:2379",)
     assert discovery.request().linearizable
-    assert discovery.needs_proof("n2:2379")
-    assert not discovery.needs_proof("n1:2379")
+    assert discovery.must_verify_cluster("n2:2379")
+    assert not discovery.must_verify_cluster("n1:2379")
 
 
 def test_a_given_endpoint_needs_proof_only_while_its_member_is_removed() -> None:
@@ -58,7 +58,7 @@ def test_a_given_endpoint_needs_proof_only_while_its_member_is_removed() -> None
 
     for url in ("http://n1:2379", "http://n2:2379", "http://n1:2379"):
         discovery.update([member(url)], given)
-        found.append(list(filter(discovery.needs_proof, given)))
+        found.append(list(filter(discovery.must_verify_cluster, given)))
 
     assert found == [[], ["n1:2379"], []]
 

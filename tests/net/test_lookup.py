@@ -15,7 +15,7 @@ import uvloop
 import raftkv
 from raftkv.net import lookup
 from raftkv.net.connecting import resolved
-from raftkv.net.lookup import known_addresses, look_ahead, name_of, remembered_names
+from raftkv.net.lookup import known_addresses, name_of, prefetch_addresses, remembered_names
 from tests.client.bad_network import network_to
 from tests.rigs.resolver import with_resolver
 from tests.server.process import servers_in
@@ -133,7 +133,7 @@ def test_a_fork_does_not_wait_for_a_silent_name_and_the_child_can_look_up_names(
     address("known.test")
     resolver.set("silent", "known.test", "silent.test")
     with raftkv.connect("silent.test:1"):
-        look_ahead(["silent.test"])
+        prefetch_addresses(["silent.test"])
         began = time.monotonic()
 
         if not (child := os.fork()):
@@ -173,7 +173,7 @@ def test_a_lookup_without_a_thread_counts_as_failed(monkeypatch):
     lookup.recall({"known.test": [(socket.AF_INET, ("127.0.0.2", 0))]})
     monkeypatch.setattr(threading.Thread, "start", refuse)
 
-    look_ahead(["known.test", "new.test"])
+    prefetch_addresses(["known.test", "new.test"])
 
     assert (address("known.test"), remembered_names()) == (("127.0.0.2", 7), ["known.test"])
     with pytest.raises(OSError, match="can't start new thread"):

@@ -39,7 +39,7 @@ from raftkv.raft import (
     SnapshotMeta,
 )
 from raftkv.raft.types import NodeId
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 from raftkv.state.machine import StateMachine
 from raftkv.transport.events import PeerCondition, PeerLoad, Received, SnapshotReceived
 from raftkv.version import CLUSTER_VERSION_MIN
@@ -336,7 +336,7 @@ class Member:
         return self
 
     async def put(self, key: bytes, value: bytes = b"v") -> Any:
-        return (await self.node.submit(commands(put(key, value)), 1, caller=NOBODY, timeout_s=TIMEOUT_S))[0]
+        return (await self.node.submit(commands(put(key, value)), 1, caller=ANONYMOUS, timeout_s=TIMEOUT_S))[0]
 
     async def read(self, key: bytes) -> bytes | None:
         return await self.node.read(lambda machine: get(machine, key), timeout_s=TIMEOUT_S)
@@ -420,7 +420,7 @@ async def cluster(
 
 def submitted(this: Member, *keys: bytes, timeout_s: float = TIMEOUT_S) -> asyncio.Task[list[Any]]:
     payload = commands(*(put(key) for key in keys))
-    return asyncio.create_task(this.node.submit(payload, len(keys), caller=NOBODY, timeout_s=timeout_s))
+    return asyncio.create_task(this.node.submit(payload, len(keys), caller=ANONYMOUS, timeout_s=timeout_s))
 
 
 def reading(this: Member, key: bytes) -> asyncio.Task[bytes | None]:

@@ -78,7 +78,7 @@ def test_applied_entries_are_reported_with_responses_to_own_batches(bench: Bench
     applied = bench.next(Applied)
 
     assert applied.index == 3
-    assert [(ours.sequence, len(ours.answers)) for ours in applied.batches] == [(2, 2)]
+    assert [(ours.sequence, len(ours.answers)) for ours in applied.proposals] == [(2, 2)]
     assert not applied.members_changed
 
 
@@ -187,7 +187,7 @@ def test_puts_are_applied_during_a_commit_and_a_long_job_waits(bench: Bench) -> 
         bench.applier.apply([batch(2, put(b"b"), put(b"c")), batch(3, put(b"a"), origin=9)])
         bench.applier.call(everything, lambda result: None)
         bench.applier.apply([batch(4, put(b"d"))])
-        assert [revisions(bench.next(Applied).batches) for _ in range(2)] == [[(2, [3, 4])], [(4, [6])]]
+        assert [revisions(bench.next(Applied).proposals) for _ in range(2)] == [[(2, [3, 4])], [(4, [6])]]
         assert bench.events.empty()
         assert bench.applier.committing_index == 1
 
@@ -202,7 +202,7 @@ def test_the_deadline_of_a_lock_from_inside_a_commit_is_reported_at_its_end(benc
 
     with bench.commit():
         bench.applier.apply([batch(2, lock(7))])
-        assert bench.next(Applied).batches
+        assert bench.next(Applied).proposals
 
     assert bench.next(Applied).clock.next_deadline_ms > 10_000
 
@@ -219,7 +219,7 @@ def test_queued_puts_and_gets_are_done_when_a_commit_begins(bench: Bench) -> Non
 
     with bench.commit(begin=may_begin.set):
         bench.next(JobDone)
-        assert revisions(bench.next(Applied).batches) == [(2, [3])]
+        assert revisions(bench.next(Applied).proposals) == [(2, [3])]
         assert bench.next(JobDone).result == b"v"
 
 
@@ -298,7 +298,7 @@ def test_a_put_is_applied_at_once_by_an_idle_node(tmp_path: Path) -> None:
 
     applier.apply([batch(1, put(b"a"))])
 
-    assert (revisions(events[0].batches), applier.backlog) == ([(1, [2])], 0)
+    assert (revisions(events[0].proposals), applier.backlog) == ([(1, [2])], 0)
     machine.close()
 
 
@@ -419,7 +419,7 @@ def test_a_large_put_is_applied_on_the_thread(bench: Bench) -> None:
 
     bench.applier.apply([batch(1, put(b"key", bytes(SMALL_BYTES_MAX)))])
 
-    assert revisions(bench.next(Applied).batches) == [(1, [2])]
+    assert revisions(bench.next(Applied).proposals) == [(1, [2])]
     bench.call(lambda _: None)
     assert len(ran_on) == 1
     assert ran_on != [threading.get_ident()]

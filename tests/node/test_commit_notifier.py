@@ -82,7 +82,7 @@ async def test_other_messages_are_sent_at_once() -> None:
 
 async def test_a_follower_with_clients_gets_commit_indexes_without_a_timer(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(commit_news, "WAIT_S", 3600.0)
-    monkeypatch.setattr(commit_news, "ASKS_S", 3600.0)
+    monkeypatch.setattr(commit_news, "RECENT_REQUEST_S", 3600.0)
     sent = Sent()
     way = CommitNotifier(sent)
     way.forwarded_by(3)

@@ -142,7 +142,7 @@ def test_the_apply_thread_does_in_order_what_the_event_loop_has_left(host):
     host.run_thread()
 
     assert [(change.key, change.previous is not None) for change in seen] == [(key, True) for key in KEYS]
-    assert sum(len(event.batches) for event in host.events if isinstance(event, Applied)) == len(KEYS)
+    assert sum(len(event.proposals) for event in host.events if isinstance(event, Applied)) == len(KEYS)
     assert b"new" in [event for event in host.events if isinstance(event, JobDone)][-1].result[0]
 
 

@@ -11,7 +11,7 @@ from raftkv.errors import RequestError
 from raftkv.node import NodeConfig
 from raftkv.node.lease_clock import LeaseClock
 from raftkv.pb import store_pb2
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 from raftkv.state.lease.clock import ADVANCE_EVERY_MS
 from raftkv.state.replicated_limits import LEAD_MAX_MS
 from tests.node.support import STILL, TIMEOUT_S, Member, cluster, commands, member, settled
@@ -33,7 +33,7 @@ def advances(this: Member) -> list[store_pb2.ClockAdvance]:
 
 
 async def applied(this: Member, *several: store_pb2.Command) -> None:
-    answers = await this.node.submit(commands(*several), len(several), caller=NOBODY, timeout_s=TIMEOUT_S)
+    answers = await this.node.submit(commands(*several), len(several), caller=ANONYMOUS, timeout_s=TIMEOUT_S)
     assert not any(isinstance(answer, RequestError) for answer in answers), answers
 
 
@@ -159,7 +159,7 @@ async def test_a_deposed_leader_expires_no_lease(tmp_path: Path) -> None:
 
         start_ms = members[2].machine.clock.clock_ms
         while members[2].machine.clock.clock_ms < start_ms + 2000:
-            (answer,) = await members[2].node.submit(commands(renew(7)), 1, caller=NOBODY, timeout_s=TIMEOUT_S)
+            (answer,) = await members[2].node.submit(commands(renew(7)), 1, caller=ANONYMOUS, timeout_s=TIMEOUT_S)
             assert answer.TTL == 1
             assert ids(members[1].machine) == [7]
         network.heal()

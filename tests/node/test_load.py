@@ -14,10 +14,10 @@ from tests.node.support import new_raft
 
 def slowed_by(load: Load) -> int:
     def pace(now_s: float, members: int) -> None:
-        load.pacer.update(now_s, waiting_bytes=0, members=members, has_queued=False)
+        load.throttle.update(now_s, waiting_bytes=0, members=members, has_queued=False)
 
     load.pace(SimpleNamespace(pace=pace), members=3, remote=frozenset())
-    return load.pacer.slowed_by
+    return load.throttle.slowed_by
 
 
 @pytest.mark.parametrize("need", ["snapshot", "backlog"])

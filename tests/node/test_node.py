@@ -24,7 +24,7 @@ from raftkv.raft import (
     ReadIndexResponse,
     RoleName,
 )
-from raftkv.state.auth import NOBODY, THE_NODE
+from raftkv.state.auth import ANONYMOUS, THE_NODE
 from raftkv.transport.events import Received
 from raftkv.version import CLUSTER_VERSION
 from tests.node.support import (
@@ -69,7 +69,7 @@ async def test_a_refused_command_does_not_affect_the_others(tmp_path: Path) -> N
     async with member(tmp_path) as only:
         payload = commands(put(b"a"), put(b"b", lease=7), put(b"c"))
 
-        answers = await only.node.submit(payload, 3, caller=NOBODY, timeout_s=TIMEOUT_S)
+        answers = await only.node.submit(payload, 3, caller=ANONYMOUS, timeout_s=TIMEOUT_S)
 
         assert isinstance(answers[1], RequestError)
         assert list(everything(only.machine)) == [b"a", b"c"]
@@ -172,7 +172,7 @@ async def test_compacted_waits_for_the_physical_removal(tmp_path: Path) -> None:
         for _ in range(3):
             written = await submitted(only, *(b"key%d" % number for number in range(500)))
         revision = written[-1].header.revision
-        await only.node.submit(commands(compact(revision)), 1, caller=NOBODY, timeout_s=TIMEOUT_S)
+        await only.node.submit(commands(compact(revision)), 1, caller=ANONYMOUS, timeout_s=TIMEOUT_S)
         assert only.machine.swept_revision < revision
 
         await only.node.compacted(timeout_s=TIMEOUT_S)

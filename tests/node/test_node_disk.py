@@ -25,7 +25,7 @@ from raftkv.raft import (
     VoteRequest,
     VoteResponse,
 )
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 from raftkv.storage import WalWriter
 from raftkv.transport.events import PeerLost, SnapshotReceived
 from tests.node.support import STILL, TIMEOUT_S, Member, cluster, commands, member, noop, settled
@@ -369,7 +369,7 @@ async def test_the_log_is_not_kept_for_a_follower_that_is_lost_after_a_snapshot(
 
 async def submit_large(this: Member, count: int) -> list[Any]:
     payload = commands(*(put(b"%d" % number, bytes(1024)) for number in range(count)))
-    return await this.node.submit(payload, count, caller=NOBODY, timeout_s=TIMEOUT_S)
+    return await this.node.submit(payload, count, caller=ANONYMOUS, timeout_s=TIMEOUT_S)
 
 
 async def test_the_database_size_is_updated_by_a_commit(tmp_path: Path) -> None:

@@ -21,7 +21,7 @@ class Model:
     """Node 1, whose clients offer a number of bytes per second, and whose apply thread has the speed `SPEED`."""
 
     def __init__(self, *, waiting_bytes: float = 0) -> None:
-        self.pacer = WriteThrottle(1, 0.0)
+        self.throttle = WriteThrottle(1, 0.0)
         self.peers = peers_after()
         self.now_s = self.queued_bytes = 0.0
         self.waiting_bytes = waiting_bytes
@@ -30,19 +30,21 @@ class Model:
         self, seconds: float, *, offered: float, others: float = 0, peer_s: float = 0, speed: float = SPEED
     ) -> float:
         """Return the proposed bytes per second. `others` is the rate of writes at other members."""
-        pacer, total = self.pacer, 0.0
+        throttle, total = self.throttle, 0.0
         for _ in range(round(seconds / TICK_S)):
             self.now_s += TICK_S
             if applied := int(min(self.waiting_bytes, speed * TICK_S)):
-                pacer.applied(applied, applied / speed)
+                throttle.applied(applied, applied / speed)
             self.waiting_bytes -= applied
             if peer_s:
                 self.peers.handle(PeerLoad(2, peer_s, 0.0), self.now_s)
-            pacer.help(self.peers.backlogs_s(self.now_s - write_throttle.SILENT_S))
-            pacer.update(self.now_s, waiting_bytes=int(self.waiting_bytes), members=3, has_queued=self.queued_bytes > 1)
+            throttle.help(self.peers.backlogs_s(self.now_s - write_throttle.SILENT_S))
+            throttle.update(
+                self.now_s, waiting_bytes=int(self.waiting_bytes), members=3, has_queued=self.queued_bytes > 1
+            )
             self.queued_bytes = min(self.queued_bytes + offered * TICK_S, SPEED)
-            proposed = math.ceil(min(self.queued_bytes, max(0, pacer.allowance_bytes)))
-            pacer.proposed(proposed)
+            proposed = math.ceil(min(self.queued_bytes, max(0, throttle.allowance_bytes)))
+            throttle.proposed(proposed)
             self.queued_bytes -= proposed
             self.waiting_bytes += proposed + others * TICK_S
             total += proposed
@@ -53,16 +55,16 @@ def test_writes_below_the_speed_are_not_limited() -> None:
     model = Model()
 
     assert model.run(5, offered=0.9 * SPEED) == pytest.approx(0.9 * SPEED)
-    assert model.pacer.allowance_bytes == math.inf
-    assert not model.pacer.slowed_s
+    assert model.throttle.allowance_bytes == math.inf
+    assert not model.throttle.slowed_s
 
 
 def test_a_flood_gets_the_full_speed_with_a_short_backlog() -> None:
     model = Model()
 
     assert model.run(10, offered=3 * SPEED) == pytest.approx(SPEED, rel=0.02)
-    assert model.pacer.backlog_s < 2 * write_throttle.OWN_TARGET_S
-    assert model.pacer.slowed_shares == {1: pytest.approx(1, abs=0.05)}
+    assert model.throttle.backlog_s < 2 * write_throttle.OWN_TARGET_S
+    assert model.throttle.slowed_shares == {1: pytest.approx(1, abs=0.05)}
 
 
 def test_the_limit_ends_after_the_flood() -> None:
@@ -71,7 +73,7 @@ def test_the_limit_ends_after_the_flood() -> None:
 
     model.run(2, offered=0.1 * SPEED)
 
-    assert (model.pacer.allowance_bytes, model.pacer.slowed_by) == (math.inf, 0)
+    assert (model.throttle.allowance_bytes, model.throttle.slowed_by) == (math.inf, 0)
 
 
 def test_a_stall_of_the_apply_thread_stops_writes_only_while_it_lasts() -> None:
@@ -87,7 +89,7 @@ def test_a_member_that_is_far_behind_slows_the_others_down_to_a_floor() -> None:
     model.run(1, offered=SPEED)
 
     assert model.run(10, offered=SPEED, peer_s=60) == pytest.approx(write_throttle.HELP_SHARE * SPEED, rel=0.05)
-    assert model.pacer.slowed_by == 2
+    assert model.throttle.slowed_by == 2
 
 
 def test_the_slowest_member_still_serves_its_own_clients() -> None:
@@ -127,19 +129,19 @@ def test_a_member_that_catches_up_reports_its_backlog_and_accepts_entries() -> N
 
     model.run(60, offered=0, others=0.5 * SPEED)
 
-    assert model.pacer.reported_backlog_s == pytest.approx(20, rel=0.01)
-    assert model.pacer.is_catching_up
-    assert not model.pacer.is_full
+    assert model.throttle.reported_backlog_s == pytest.approx(20, rel=0.01)
+    assert model.throttle.is_catching_up
+    assert not model.throttle.is_full
 
 
 def test_a_member_whose_backlog_does_not_shrink_is_left_behind_until_it_has_caught_up() -> None:
     model = Model()
 
-    model.run(2 * write_throttle.PATIENCE_S + 2, offered=0, others=2 * SPEED)
-    assert (model.pacer.reported_backlog_s, model.pacer.is_full) == (0, True)
+    model.run(2 * write_throttle.PROGRESS_CHECK_S + 2, offered=0, others=2 * SPEED)
+    assert (model.throttle.reported_backlog_s, model.throttle.is_full) == (0, True)
 
-    model.run(2 * write_throttle.PATIENCE_S + 3, offered=0)
-    assert not model.pacer.is_left_behind
+    model.run(2 * write_throttle.PROGRESS_CHECK_S + 3, offered=0)
+    assert not model.throttle.is_left_behind
 
 
 @pytest.mark.parametrize(("received", "is_left_behind"), [(100, False), (-100, True)])
@@ -148,12 +150,12 @@ def test_a_member_that_has_missed_more_than_it_can_hold_gets_help_while_it_comes
 ) -> None:
     model = Model(waiting_bytes=write_throttle.WAITING_BYTES_MAX + SPEED)
 
-    for second in range(3 * int(write_throttle.PATIENCE_S)):
-        model.pacer.ignored(10_000 - received * second)
+    for second in range(3 * int(write_throttle.PROGRESS_CHECK_S)):
+        model.throttle.ignored(10_000 - received * second)
         model.run(1, offered=0, others=SPEED)
 
-    assert model.pacer.is_full
-    assert model.pacer.is_left_behind == is_left_behind
+    assert model.throttle.is_full
+    assert model.throttle.is_left_behind == is_left_behind
 
 
 def test_a_member_that_applies_nothing_reports_no_backlog() -> None:
@@ -162,8 +164,8 @@ def test_a_member_that_applies_nothing_reports_no_backlog() -> None:
 
     model.run(write_throttle.SILENT_S + 0.1, offered=0, speed=0)
 
-    assert model.pacer.reported_backlog_s == 0
-    assert not model.pacer.is_catching_up
+    assert model.throttle.reported_backlog_s == 0
+    assert not model.throttle.is_catching_up
 
 
 @pytest.mark.parametrize(

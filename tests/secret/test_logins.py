@@ -14,7 +14,7 @@ import pytest
 
 import raftkv
 from raftkv.adapters.clients import Store
-from raftkv.cli.serve.health_check import trouble_of
+from raftkv.cli.serve.health_check import health_error
 from raftkv.lab.cluster.access import CertificateFiles
 from raftkv.pb import paths, rpc_pb2
 from tests.certificate_files import Authority
@@ -258,8 +258,8 @@ def test_the_health_check_of_the_image_uses_the_secret_of_its_node(site):
     member.start(RAFTKV_SECRET=site.secret.text).wait()
     flags = {"--listen-client-urls": f"http://{member.endpoint}"}
 
-    assert trouble_of(flags | {"--secret-file": str(site.secret_file)}) == ""
-    assert trouble_of(flags | {"RAFTKV_SECRET": site.secret.text}) == ""
+    assert health_error(flags | {"--secret-file": str(site.secret_file)}) == ""
+    assert health_error(flags | {"RAFTKV_SECRET": site.secret.text}) == ""
 
 
 def test_the_secret_is_in_no_log_data_file_or_snapshot(running, shop, tmp_path):

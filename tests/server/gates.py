@@ -6,7 +6,7 @@ from typing import Any
 
 from raftkv.server.auth.authentication import Authenticator
 from raftkv.server.calls.context import Context
-from raftkv.state.auth import NOBODY, UserTable
+from raftkv.state.auth import ANONYMOUS, UserTable
 from raftkv.state.auth.tokens import Tokens
 
 
@@ -18,4 +18,4 @@ def nobody_signs_in(node: Any) -> Authenticator:
 
 def by_nobody(timeout_s: float) -> Context:
     """The context of a call without a login."""
-    return Context(NOBODY, timeout_s)
+    return Context(ANONYMOUS, timeout_s)

@@ -215,7 +215,7 @@ def a_search_serves_a_cohort_with_further_ranges(plant: Planter) -> None:
 
 @bug(0, tier=7, seed=2)
 def progress_is_reported_while_a_watch_is_behind(plant: Planter) -> None:
-    tell = Hub._tell_progress
+    tell = Hub._send_progress
 
     def hasty(self) -> bool:
         with ExitStack() as stack:
@@ -224,7 +224,7 @@ def progress_is_reported_while_a_watch_is_behind(plant: Planter) -> None:
                 outbox.behind_count = 0
             return tell(self)
 
-    plant(Hub, "_tell_progress", hasty)
+    plant(Hub, "_send_progress", hasty)
 
 
 @bug(0, tier=7, seed=8)

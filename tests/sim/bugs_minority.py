@@ -11,7 +11,7 @@ from raftkv.node.health import leader_link, round_trips
 from raftkv.node.health.former_leaders import FormerLeaders
 from raftkv.node.health.isolation import Isolation
 from raftkv.node.health.leader_link import LeaderLink
-from raftkv.node.health.serving import Trouble
+from raftkv.node.health.serving import Impairment
 from raftkv.node.lease_clock import LeaseClock
 from raftkv.node.load import Load
 from raftkv.node.snapshots import SnapshotSender
@@ -38,7 +38,7 @@ def a_member_with_a_hanging_disk_keeps_its_clients(plant: Planter) -> None:
 
 @bug(0, tier=4, seed=15)
 def a_member_that_is_cut_off_keeps_its_watches(plant: Planter) -> None:
-    plant(Isolation, "tick", lambda *_: Trouble())
+    plant(Isolation, "tick", lambda *_: Impairment())
 
 
 @bug(0, tier=4, seed=5)
@@ -90,7 +90,7 @@ def a_replaced_leader_keeps_its_full_link(plant: Planter) -> None:
 
 @bug(0, tier=4, seed=47)
 def writes_wait_for_a_slow_follower(plant: Planter) -> None:
-    plant(Load, "_unhelped", lambda _: set())
+    plant(Load, "_stragglers", lambda _: set())
 
 
 @bug(0, tier=4, seed=48)

@@ -12,7 +12,7 @@ from raftkv.errors import TIMED_OUT, Outcome, Unavailable
 from raftkv.node import recovery
 from raftkv.node.compaction import LogRetention
 from raftkv.node.node import Node
-from raftkv.node.requests.proposals import Batch, Proposals
+from raftkv.node.requests.proposals import PendingProposal, Proposals
 from raftkv.node.requests.reads import Reads
 from raftkv.node.requests.requests import Requests
 from raftkv.node.saves import SaveQueue
@@ -235,12 +235,12 @@ def timeout_is_reported_as_a_failure(plant: Planter) -> None:
 def batch_that_is_proposed_again_counts_as_another(plant: Planter) -> None:
     original = Proposals.unresolved
 
-    def unresolved(self: Proposals) -> Sequence[Batch]:
+    def unresolved(self: Proposals) -> Sequence[PendingProposal]:
         again = []
         for batch in original(self):
-            data = batch.proposal.data + _sequence_field(self._next_sequence)
+            data = batch.payload.data + _sequence_field(self._next_sequence)
             self._next_sequence += 1
-            again.append(replace(batch, proposal=replace(batch.proposal, data=data)))
+            again.append(replace(batch, payload=replace(batch.payload, data=data)))
         return again
 
     plant(Proposals, "unresolved", unresolved)

@@ -27,8 +27,8 @@ def joining_node_empties_its_log_in_a_restart(plant: Planter) -> None:
 def voters_that_answer_are_replaced(plant: Planter) -> None:
     """Voters and spares change places without end."""
 
-    def replaced(leader: int, membership: Membership, standings: Any, **others: Any) -> spares.Exchange | None:
-        ready = spares.ready_spares(membership, standings)
+    def replaced(leader: int, membership: Membership, member_states: Any, **others: Any) -> spares.Exchange | None:
+        ready = spares.ready_spares(membership, member_states)
         oldest = frozenset({min(membership.voters)})
         return spares.Exchange(promoted=frozenset(ready[:1]), demoted=oldest) if ready else None
 

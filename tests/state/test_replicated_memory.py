@@ -75,7 +75,7 @@ MEMORY = {
     "NAME_BYTES_MAX": PART,  # Sessions and tokens share one copy of a name.
     "TOKENS_PER_USER_MAX": PART,
     "TOKENS_MAX": Memory(TOKEN_BYTES * limits.TOKENS_MAX),
-    "USES_TOLD_IN_A_TTL": NONE,
+    "USE_REPORTS_PER_TTL": NONE,
     "UNKNOWN_MEMBER_ALARMS_MAX": Memory(200 * limits.UNKNOWN_MEMBER_ALARMS_MAX),
     "JUMP_BASE": NONE,
     "JUMP_MARGIN": NONE,

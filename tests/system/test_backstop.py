@@ -34,7 +34,7 @@ class Client:
     is_closed: bool = False
 
     def principal(self) -> Principal:
-        return Principal(self.user, is_stranger=not self.user)
+        return Principal(self.user, is_unauthenticated=not self.user)
 
     def weigh(self) -> Weight:
         return Weight(int(self.held_mib * MIB), int(self.passed_mib * MIB))

@@ -12,7 +12,7 @@ from raftkv.errors import PeerError
 from raftkv.pb import peer_pb2
 from raftkv.transport import link, link_monitor
 from raftkv.transport.events import RoundTripMeasured
-from raftkv.transport.link import Pieces
+from raftkv.transport.link import FrameAssembler
 from raftkv.transport.link_monitor import SLOW_AFTER_REPORTS, SLOW_ROUND_TRIP_S, LinkMonitor
 from tests.support import eventually
 from tests.transport.test_transport import append, connected, heartbeat, peers
@@ -75,7 +75,7 @@ def test_a_link_is_short_after_a_fast_ping_unless_later_ones_stay_slow(monkeypat
 
 def test_pieces_beyond_the_size_of_a_message_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(link, "MESSAGE_BYTES_MAX", 10)
-    pieces = Pieces()
+    pieces = FrameAssembler()
     pieces.add(bytes(10), is_last=False)
 
     with pytest.raises(PeerError, match="more than 10 bytes"):

@@ -49,18 +49,18 @@ def effects_of(reads, *, is_short):
     effects, taken = [], []
     limits = Limits(stream_window_bytes=100_000, window_bytes=170_000)
     connection = Connection(lambda sent: effects.append(("sent", sent)), None, limits, on_done=lambda: None)
-    stream = connection.send_request(lambda connection, number: PeerStream(connection, number, is_dialed=False), b"")
+    stream = connection.send_request(lambda connection, number: PeerStream(connection, number, is_incoming=False), b"")
     connection.receive(
         frames.frame(frames.SETTINGS, 0, 0) + frames.frame(frames.HEADERS, frames.END_HEADERS, 1, HEADERS)
     )
     stream.start_receiving(effects.append, lambda: None, lambda: effects.append("incomplete"))
-    short_way = connection.try_lone
+    short_way = connection.try_fast_path
 
-    def try_lone(read):
+    def try_fast_path(read):
         taken.append(is_short and short_way(read))
         return taken[-1]
 
-    connection.try_lone = try_lone
+    connection.try_fast_path = try_fast_path
     try:
         for read in reads:
             connection.receive(read)

@@ -27,7 +27,7 @@ from raftkv.adapters.entries import NEVER, Entry, add, entry_in, update
 from raftkv.adapters.outages import fails_fast
 from raftkv.client import Client, KeyValue
 from raftkv.client.bulk import CHUNK_ROWS
-from raftkv.client.limits import checked_patience
+from raftkv.client.limits import checked_wait_limit
 from raftkv.client.ttl_leases import KEYS_MAX
 from raftkv.durations import in_seconds
 from raftkv.errors import NO_SPACE, DeadlineExceeded, RequestError, ResourceExhausted, Unavailable
@@ -210,7 +210,7 @@ class RaftkvCache(BaseCache):
         return f"{self._store.prefix}{self.make_and_validate_key(key, version)}"
 
     def _expires_at(self, timeout: Any) -> float:
-        seconds = checked_patience(self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout)
+        seconds = checked_wait_limit(self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout)
         if seconds is None:
             return NEVER
         # With a timeout of 0, the entry must also have expired for a host whose clock is behind.

@@ -237,7 +237,7 @@ class RaftkvBackend(BaseTaskBackend):
     def report_abandoned(self, task_id: str) -> None:
         """Send `task_finished` for a task whose worker has died in the last attempt."""
         try:
-            result = self._patiently(lambda: self.get_result(task_id), task_id)
+            result = self._retry_through_outage(lambda: self.get_result(task_id), task_id)
         except (ImportError, InvalidTask, TaskResultDoesNotExist, TypeError, ValueError) as error:
             log.warning("task_finished is not sent for the failed task %s: %r", task_id, error)
         else:
@@ -253,7 +253,7 @@ class RaftkvBackend(BaseTaskBackend):
                 job.fail()  # Only the response was lost. The job is gone, so this ends the attempt without a write.
 
         record.status, record.finished_at = "SUCCESSFUL", _now()
-        self._patiently(lambda: self._write(job.id, record, finish), job)
+        self._retry_through_outage(lambda: self._write(job.id, record, finish), job)
         signals.task_finished.send_robust(type(self), task_result=self._result(job.id, record))
 
     def _fail(self, job: Job, record: Record, error: BaseException) -> None:
@@ -271,7 +271,7 @@ class RaftkvBackend(BaseTaskBackend):
 
     def _stored(self, job: Job) -> bytes:
         """Return the latest record of a job's task."""
-        return (self._patiently(lambda: self._store.kv.get(self._key(job.id)), job) or job).value
+        return (self._retry_through_outage(lambda: self._store.kv.get(self._key(job.id)), job) or job).value
 
     def _save(self, job: Job, record: Record, is_ours: Condition) -> None:
         def commit(put: TxnOperation) -> None:
@@ -280,9 +280,9 @@ class RaftkvBackend(BaseTaskBackend):
             if not txn.commit().succeeded:
                 raise LeaseLost(f"{job!r} no longer belongs to this worker")
 
-        self._patiently(lambda: self._write(job.id, record, commit), job)
+        self._retry_through_outage(lambda: self._write(job.id, record, commit), job)
 
-    def _patiently(self, request: Callable[[], T], subject: object) -> T:
+    def _retry_through_outage(self, request: Callable[[], T], subject: object) -> T:
         """Repeat a request until the store answers. No event loop is needed, because the coroutine never suspends."""
 
         async def send() -> T:

@@ -19,10 +19,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from raftkv.cli.answers import call_each
-from raftkv.cli.backup.common import confirm, key_file_option, steps_shown, work_dir_option
+from raftkv.cli.backup.common import confirm, key_file_option, showing_progress, work_dir_option
 from raftkv.cli.clients import caller_of, discovering_caller_of
 from raftkv.cli.exits import AlreadyReported, Failure, bad_arguments
-from raftkv.cli.lazy import Lazy, LazyGroup, takes
+from raftkv.cli.lazy import Lazy, LazyGroup, positional_args
 from raftkv.cli.options import Duration, Settings, flag, wants_json
 from raftkv.cli.units import parse_size
 from raftkv.errors import DeadlineExceeded, RequestError, Unavailable
@@ -65,7 +65,7 @@ def _keep_s(context: click.Context, option: click.Parameter, text: str) -> float
 
 
 @backup.subcommand("run", "Back up the cluster continuously.", examples=RUN_EXAMPLES, extra="server")
-@takes("ARCHIVE", "backup run needs one argument: a directory, or s3://BUCKET/NAME")
+@positional_args("ARCHIVE", "backup run needs one argument: a directory, or s3://BUCKET/NAME")
 @key_file_option
 @work_dir_option
 @click.option(
@@ -146,7 +146,7 @@ def run(
 
 
 @backup.subcommand("status", "Show what an archive can restore.", examples=STATUS_EXAMPLES, extra="server")
-@takes("ARCHIVE", "backup status needs one argument: a directory, or s3://BUCKET/NAME")
+@positional_args("ARCHIVE", "backup status needs one argument: a directory, or s3://BUCKET/NAME")
 @key_file_option
 def status(settings: Settings, arguments: tuple[str, ...], key_file: str) -> None:
     """Show what would be lost if the cluster were destroyed now, when a restore was last proven, and which times can be
@@ -156,11 +156,11 @@ def status(settings: Settings, arguments: tuple[str, ...], key_file: str) -> Non
     from raftkv.backup.archive import Archive
     from raftkv.backup.errors import Damage
     from raftkv.backup.plan import described
-    from raftkv.backup.times import is_future, shown
+    from raftkv.backup.times import format_time, is_future
     from raftkv.diagnosis.doctor.backups import age_in_words
 
     is_json = wants_json(settings)
-    with closing(Archive.at(arguments[0], key_file)) as archive, steps_shown() as progress:
+    with closing(Archive.at(arguments[0], key_file)) as archive, showing_progress() as progress:
         found = health.examine(archive, progress)
         restorable, problems = list(found.restorable), list(found.problems)
         try:
@@ -181,7 +181,7 @@ def status(settings: Settings, arguments: tuple[str, ...], key_file: str) -> Non
     else:
 
         def when(moment: float) -> str:
-            return f"{shown(moment)} ({age_in_words(now - moment)} ago)" if moment else "never"
+            return f"{format_time(moment)} ({age_in_words(now - moment)} ago)" if moment else "never"
 
         click.echo(f"stored     every write from before {when(last.stamp.begin)}, revision {last.last_revision}")
         if IDLE_HINT_S < now - last.stamp.begin <= STALE_S:
@@ -225,7 +225,7 @@ def _as_json(spans: list[Span], problems: list[str]) -> dict[str, Any]:
 @backup.subcommand(
     "verify", "Check every object of an archive.", examples="raftkv backup verify s3://backups/raftkv\n", extra="server"
 )
-@takes("ARCHIVE", "backup verify needs one argument: a directory, or s3://BUCKET/NAME")
+@positional_args("ARCHIVE", "backup verify needs one argument: a directory, or s3://BUCKET/NAME")
 @key_file_option
 def verify(settings: Settings, arguments: tuple[str, ...], key_file: str) -> None:
     """Read every object of ARCHIVE, and list those that are damaged or missing. The exit code is 1 if there are any, or
@@ -235,7 +235,7 @@ def verify(settings: Settings, arguments: tuple[str, ...], key_file: str) -> Non
     from raftkv.backup.archive import Archive
 
     is_json = wants_json(settings)
-    with closing(Archive.at(arguments[0], key_file)) as archive, steps_shown() as progress:
+    with closing(Archive.at(arguments[0], key_file)) as archive, showing_progress() as progress:
         found = health.examine(archive, progress)
         faults = verifying.verify(archive, found.spans, progress)
     texts = list(dict.fromkeys([*(fault.text for fault in faults), *found.problems]))
@@ -250,16 +250,16 @@ def verify(settings: Settings, arguments: tuple[str, ...], key_file: str) -> Non
     examples="raftkv --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379 backup forget s3://backups/old\n",
     extra="server",
 )
-@takes("ARCHIVE", "backup forget needs one argument: the archive, as raftkv doctor names it")
+@positional_args("ARCHIVE", "backup forget needs one argument: the archive, as raftkv doctor names it")
 def forget(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Make the members at --endpoints drop what they know about ARCHIVE. The archive itself is not accessed.
 
     Members report a backup that has stopped until it runs again, or until this command. Give it the endpoints of all.
     """
-    from raftkv.backup.places import place_at
+    from raftkv.backup.places import archive_store_at
     from raftkv.pb import paths
 
-    archive = str(place_at(arguments[0]))
+    archive = str(archive_store_at(arguments[0]))
     answers = call_each(settings, settings.endpoints, paths.BACKUP_REPORT, archive=archive, is_forgotten=True)
     known = [answer.was_known for answer in answers if not isinstance(answer, RequestError)]
     for endpoint, answer in zip(settings.endpoints, answers, strict=True):
@@ -278,7 +278,7 @@ def forget(settings: Settings, arguments: tuple[str, ...]) -> None:
     examples="raftkv --endpoints 10.1.0.1:2379 backup new-timeline s3://backups/raftkv\n",
     extra="server",
 )
-@takes("ARCHIVE", "backup new-timeline needs one argument: a directory, or s3://BUCKET/NAME")
+@positional_args("ARCHIVE", "backup new-timeline needs one argument: a directory, or s3://BUCKET/NAME")
 @key_file_option
 @flag("--yes", help="Do not ask, even if another cluster still writes to the archive.")
 def new_timeline(settings: Settings, arguments: tuple[str, ...], key_file: str, yes: bool) -> None:
@@ -293,7 +293,7 @@ def new_timeline(settings: Settings, arguments: tuple[str, ...], key_file: str, 
     from raftkv.backup.archive import Archive, Span
     from raftkv.backup.errors import Unreadable
     from raftkv.backup.source import Source
-    from raftkv.backup.times import shown
+    from raftkv.backup.times import format_time
 
     with closing(Archive.at(arguments[0], key_file)) as archive, caller_of(settings) as caller:
         spans, source = archive.spans(), Source(caller)
@@ -301,12 +301,12 @@ def new_timeline(settings: Settings, arguments: tuple[str, ...], key_file: str, 
             raise last
         timeline = source.present()
         if not yes and isinstance(last, Span) and not ownership.is_of_cluster(last, source):
-            with steps_shown() as progress:
+            with showing_progress() as progress:
                 asks = sys.stdin.isatty() or ownership.is_still_written(archive, last, timeline, progress)
             if asks:
                 click.echo(
                     f"{archive} belongs to another cluster ({last.timeline.cluster_id:x}), which was alive at "
-                    f"{shown(ownership.last_seen_at(last))}. That cluster would no longer be backed up, and a restore "
+                    f"{format_time(ownership.last_seen_at(last))}. That cluster would no longer be backed up, and a restore "
                     f"would give the data of this one ({timeline.cluster_id:x}).",
                     err=True,
                 )

@@ -42,7 +42,7 @@ work_dir_option = click.option(
 
 
 @contextmanager
-def steps_shown() -> Iterator[Callable[[str, int, int], None]]:
+def showing_progress() -> Iterator[Callable[[str, int, int], None]]:
     """Yield a function that shows the progress of long work. SIGTERM acts like Ctrl-C, so that files are cleaned up."""
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:

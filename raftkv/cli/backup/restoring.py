@@ -1,7 +1,7 @@
 """`raftkv backup restore`, `take-over` and `lost`: the commands for the day of a disaster.
 
 The docstring of `raftkv.backup` defines timelines, stamps, the standby and the take-over. The revision *jumps* after a
-restore, as with etcd's `--bump-revision`, and `Fencing` has the options for that (`raftkv.state.machine.jumps`).
+restore, as with etcd's `--bump-revision`, and `JumpOptions` has the options for that (`raftkv.state.machine.jumps`).
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from raftkv.cli import goformat
-from raftkv.cli.backup.common import confirm, key_file_option, steps_shown, work_dir_option
-from raftkv.cli.clients import await_names, caller_of
+from raftkv.cli.backup.common import confirm, key_file_option, showing_progress, work_dir_option
+from raftkv.cli.clients import await_dns, caller_of
 from raftkv.cli.exits import Failure, bad_arguments
-from raftkv.cli.lazy import command, takes
+from raftkv.cli.lazy import command, positional_args
 from raftkv.cli.options import Integer, Settings, flag, wants_json
 from raftkv.cli.restore_options import keep_leases_option, keep_revision_option, skip_entry_option
 
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from raftkv.backup.restore import Restored
     from raftkv.config import ServerConfig
     from raftkv.pb.backup_pb2 import Stamp
-    from raftkv.state.machine.jumps import Fencing
+    from raftkv.state.machine.jumps import JumpOptions
 
 OLD_CLUSTER_S = 1.5
 """Time in which a member of the old cluster must answer a read to prevent a take-over."""
@@ -74,10 +74,10 @@ class _NewMember:
             name=self.name, data_dir=data_dir, initial_advertise_peer_urls=urls, skip_entry=self.skip_entry
         )
 
-    def fencing(self) -> Fencing:
-        from raftkv.state.machine.jumps import Fencing
+    def fencing(self) -> JumpOptions:
+        from raftkv.state.machine.jumps import JumpOptions
 
-        return Fencing(keeps_revision=self.keep_revision, keeps_leases=self.keep_leases)
+        return JumpOptions(keeps_revision=self.keep_revision, keeps_leases=self.keep_leases)
 
 
 def _new_member_options(function: Callable[..., None]) -> Callable[..., None]:
@@ -106,7 +106,7 @@ def _new_member_options(function: Callable[..., None]) -> Callable[..., None]:
 
 
 @command("restore", examples=RESTORE_EXAMPLES)
-@takes("ARCHIVE", "backup restore needs one argument: a directory, or s3://BUCKET/NAME")
+@positional_args("ARCHIVE", "backup restore needs one argument: a directory, or s3://BUCKET/NAME")
 @click.option("--revision", type=Integer(minimum=1, what="a revision"), help="Restore the state at this revision.")
 @click.option("--time", "moment", metavar="TIME", help="Restore the state at '2026-05-22 14:03 +02:00', or '10m ago'.")
 @click.option("--timeline", type=Integer(minimum=1), help="Timeline to restore, if several contain the state.")
@@ -138,7 +138,7 @@ def restore(
     from raftkv.backup.times import parse_moment
 
     config, fencing = member.config(), member.fencing()
-    with restoring.marking_failure(config), steps_shown() as progress:
+    with restoring.marking_failure(config), showing_progress() as progress:
         target = Target(revision=revision or 0, time=math.inf if moment is None else parse_moment(moment, time.time()))
         with closing(Archive.at(arguments[0], key_file)) as archive:
             result = restoring.restore(archive, config, target, fencing, timeline=timeline or 0, progress=progress)
@@ -146,7 +146,7 @@ def restore(
 
 
 @command("take-over", examples=TAKE_OVER_EXAMPLES)
-@takes("ARCHIVE [-- SERVE-FLAG...]", "backup take-over needs an argument: a directory, or s3://BUCKET/NAME")
+@positional_args("ARCHIVE [-- SERVE-FLAG...]", "backup take-over needs an argument: a directory, or s3://BUCKET/NAME")
 @work_dir_option
 @_new_member_options
 @key_file_option
@@ -182,19 +182,19 @@ def take_over(
 
     from raftkv.backup import take_over as taking
     from raftkv.backup.archive import Archive
-    from raftkv.backup.ownership import ContactWatch
+    from raftkv.backup.ownership import ContactDetector
     from raftkv.backup.restore import marking_failure
-    from raftkv.backup.times import shown
+    from raftkv.backup.times import format_time
     from raftkv.backup.work_directory import WorkDirectory
 
     config = member.config()
     if not Path(work_dir).is_dir():
         raise Failure(f"there is no directory {work_dir}; allowed: the --work-dir of raftkv backup run")
     work = WorkDirectory(Path(work_dir))
-    watch = ContactWatch(work)
+    watch = ContactDetector(work)
     if not force:
         _check_gone(settings)
-    with marking_failure(config), closing(Archive.at(address, key_file)) as archive, steps_shown() as progress:
+    with marking_failure(config), closing(Archive.at(address, key_file)) as archive, showing_progress() as progress:
 
         def check_silent() -> None:
             if not force and (why := watch.sign_of_life()):
@@ -204,7 +204,7 @@ def take_over(
             progress("", 0, 0)
             check_silent()
             click.echo(
-                f"Every write that was acknowledged before {shown(reached.begin)} is here (revision "
+                f"Every write that was acknowledged before {format_time(reached.begin)} is here (revision "
                 f"{reached.revision}). Later writes might be missing.",
                 err=True,
             )
@@ -237,7 +237,7 @@ def _check_gone(settings: Settings) -> None:
         with caller_of(replace(settings, command_timeout=OLD_CLUSTER_S), [endpoint]) as caller:
             return caller.ask(endpoint, paths.BACKUP_READ, ReadRequest(), OLD_CLUSTER_S)
 
-    await_names(settings, share=1)  # A slow name server must not make a running cluster look dead.
+    await_dns(settings, share=1)  # A slow name server must not make a running cluster look dead.
     for endpoint, answer in zip(settings.endpoints, ask_all(settings.endpoints, read), strict=True):
         if how := sign_of_life(answer):
             raise Failure(f"the old cluster still {how} at {endpoint}; stop it first, or pass --force")
@@ -250,7 +250,7 @@ def _serve(config: ServerConfig) -> list[str]:
 
 
 def _show(result: Restored, config: ServerConfig, is_json: bool, serve_flags: Sequence[str] = ()) -> None:
-    from raftkv.backup.times import shown
+    from raftkv.backup.times import format_time
 
     reached = result.reached
     if is_json:
@@ -259,12 +259,12 @@ def _show(result: Restored, config: ServerConfig, is_json: bool, serve_flags: Se
         click.echo(json.dumps(fields | new))
         return
     click.echo(
-        f"restored revision {reached.revision} to {config.data_dir}, with every write from before {shown(reached.begin)}"
+        f"restored revision {reached.revision} to {config.data_dir}, with every write from before {format_time(reached.begin)}"
     )
     click.echo(f"the new cluster {result.cluster_id:x} begins at revision {result.revision} or later")
     if config.data_dir.name == "node" and config.name.endswith("@local"):  # The names of `raftkv.member`.
-        home = config.data_dir.absolute().parent
-        click.echo(f"to run it: raftkv.member({str(home)!r}), whose endpoint is unix://{home / 'kv.sock'}")
+        member_dir = config.data_dir.absolute().parent
+        click.echo(f"to run it: raftkv.member({str(member_dir)!r}), whose endpoint is unix://{member_dir / 'kv.sock'}")
     else:
         click.echo(f"to run it: raftkv {shlex.join([*_serve(config), *serve_flags])}")
         click.echo(
@@ -275,7 +275,9 @@ def _show(result: Restored, config: ServerConfig, is_json: bool, serve_flags: Se
 
 
 @command("lost", examples=LOST_EXAMPLES)
-@takes("ARCHIVE DATA-DIR [DATA-DIR]...", "backup lost needs an archive, and the data directories of the old members")
+@positional_args(
+    "ARCHIVE DATA-DIR [DATA-DIR]...", "backup lost needs an archive, and the data directories of the old members"
+)
 @click.option(
     "--after-revision",
     type=Integer(minimum=1, what="a revision"),
@@ -302,7 +304,7 @@ def lost(
         tempfile.TemporaryDirectory(prefix="raftkv-lost-") as scratch,
         ExitStack() as opened,
     ):
-        with steps_shown() as progress:
+        with showing_progress() as progress:
             data_dirs = [Path(path) for path in arguments[1:]]
             loss = find_loss(archive, data_dirs, after_revision or 0, Path(scratch), opened, progress, skips)
         count = 0

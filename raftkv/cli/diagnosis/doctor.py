@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import click
 
 from raftkv.cli.exits import Exit, Failure, bad_arguments
-from raftkv.cli.lazy import command, takes
+from raftkv.cli.lazy import command, positional_args
 from raftkv.cli.options import Duration, Settings, flag, wants_json
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ raftkv doctor --may-stop a1 --may-stop a2       check whether both may be down a
 
 
 @command("doctor", examples=EXAMPLES)
-@takes("", "doctor command does not accept argument")
+@positional_args("", "doctor command does not accept argument")
 @click.option(
     "--may-stop",
     metavar="MEMBER",

@@ -2,7 +2,7 @@
 listed in the responses.
 
 A *report* is a member's current state. A *flight record* is its log of elections and failures. For a member without a
-report, `Trouble` has the error, and `Hindrance` its kind. A `Caller` is a blocking gRPC client.
+report, `Trouble` has the error, and `FailureKind` its kind. A `Caller` is a blocking gRPC client.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Self
 
-from raftkv.cli.clients import HALF, await_names, caller_of
+from raftkv.cli.clients import HALF_OF_NAMES, await_dns, caller_of
 from raftkv.cli.exits import Failure
 from raftkv.cli.listed_urls import ONLY_PLAIN, safe_urls
 from raftkv.cli.options import Settings
@@ -23,7 +23,7 @@ from raftkv.errors import RequestError, Unimplemented
 from raftkv.net.blocking_channel import NO_ANSWER
 from raftkv.net.caller import Caller, NoConnection, ask_all
 from raftkv.net.endpoints import PLAIN, SECURE
-from raftkv.net.hindrance import Hindrance, hindrance_of
+from raftkv.net.hindrance import FailureKind, failure_kind_of
 from raftkv.pb import paths, report_pb2, rpc_pb2
 
 ANSWER_WAIT_S = 2.0
@@ -76,8 +76,8 @@ class Reports:
     """
 
     def __init__(self, settings: Settings) -> None:
-        self._settings = impatient(settings)
-        self._patient = settings
+        self._settings = with_short_timeouts(settings)
+        self._original_settings = settings
         self._callers: dict[str, Caller] = {}
         self.members: dict[int, rpc_pb2.Member] = {}
         self.reached: list[Caller] = []
@@ -98,7 +98,7 @@ class Reports:
         """
         survey = self._survey(paths.NODE_REPORT, _members_of_newest)
         if not survey.replies:
-            raise _nobody(survey.refusals_at(survey.refusals))
+            raise _no_reply_error(survey.refusals_at(survey.refusals))
         for_peers = {without_scheme(url) for member in self.members.values() for url in member.peerURLs}
         self.reached = [self._callers[address] for address in survey.reached if address not in for_peers]
         troubles = {
@@ -111,12 +111,12 @@ class Reports:
 
     def _trouble(self, member: rpc_pb2.Member, survey: Survey) -> Trouble:
         if urls_of(member) and not self._urls_to_ask(member):
-            return Trouble(ONLY_PLAIN, Hindrance.ONLY_PLAIN, min(survey.asked_at.values()))
+            return Trouble(ONLY_PLAIN, FailureKind.ONLY_PLAIN, min(survey.asked_at.values()))
         refusals = survey.refusals_at(urls_of(member))
         if not refusals:
             return Trouble(since=min(survey.asked_at.values()))
         address, error = next(iter(refusals.items()))
-        return Trouble(listed(refusals), hindrance_of(error), survey.asked_at[address])
+        return Trouble(listed(refusals), failure_kind_of(error), survey.asked_at[address])
 
     def records(self) -> list[Record]:
         """Return the flight records of the members that answer."""
@@ -145,10 +145,10 @@ class Reports:
             self._await_member_names()
             self._ask(path, self._member_urls(), survey)
         if not survey.replies:
-            await_names(self._patient, share=HALF)
+            await_dns(self._original_settings, share=HALF_OF_NAMES)
             self._ask(path, self._settings.endpoints, survey)
-        if not survey.replies and not self.members and self._is_too_impatient(survey):
-            self._settings = self._patient
+        if not survey.replies and not self.members and self._is_timeout_too_short(survey):
+            self._settings = self._original_settings
             survey = Survey()
             self._ask(path, self._settings.endpoints, survey)
         if survey.replies:
@@ -163,11 +163,11 @@ class Reports:
                 self._ask(path, urls, survey)
         return survey
 
-    def _is_too_impatient(self, survey: Survey) -> bool:
+    def _is_timeout_too_short(self, survey: Survey) -> bool:
         """Whether the endpoints might only be far away, so that other commands would reach them."""
         errors = survey.refusals.values()
         has_timed_out = any(isinstance(error, NoConnection) and NO_ANSWER in error.message for error in errors)
-        return has_timed_out and self._settings.dial_timeout < self._patient.dial_timeout
+        return has_timed_out and self._settings.dial_timeout < self._original_settings.dial_timeout
 
     def _member_urls(self) -> list[str]:
         return [url for member in self.members.values() for url in self._urls_to_ask(member)]
@@ -178,7 +178,7 @@ class Reports:
         return safe_urls(self._settings, urls_of(member))
 
     def _await_member_names(self) -> None:
-        await_names(self._patient, self._member_urls(), share=HALF)
+        await_dns(self._original_settings, self._member_urls(), share=HALF_OF_NAMES)
 
     def _ask(self, path: str, endpoints: Iterable[str], survey: Survey) -> None:
         targets = {without_scheme(endpoint): endpoint for endpoint in endpoints}
@@ -190,7 +190,9 @@ class Reports:
             caller = self._callers[address]
             # Without a quorum, a login first waits for half of its time, and then has to hash the password.
             call_s = (
-                self._patient.command_timeout if caller.login and not caller.token else self._settings.command_timeout
+                self._original_settings.command_timeout
+                if caller.login and not caller.token
+                else self._settings.command_timeout
             )
             caller.timeouts = replace(
                 caller.timeouts, call_s=call_s, dial_s=self._settings.dial_timeout, redial_s=DIAL_WAIT_S, catch_up_s=0.0
@@ -227,11 +229,11 @@ def urls_of(member: rpc_pb2.Member) -> Sequence[str]:
     return member.clientURLs or (member.peerURLs if member.name else ())
 
 
-def _nobody(refusals: dict[str, RequestError]) -> Failure:
+def _no_reply_error(refusals: dict[str, RequestError]) -> Failure:
     foreign = [at for at, error in refusals.items() if isinstance(error, Unimplemented)]
     if foreign:
         return Failure(f"{', '.join(foreign)}: not a raftkv server, or an older one without reports")
-    if all(hindrance_of(error) is Hindrance.LOGIN for error in refusals.values()):
+    if all(failure_kind_of(error) is FailureKind.LOGIN for error in refusals.values()):
         said = next(iter(refusals.values())).message
         return Failure(f"this needs a user with the role root or raftkv-monitor: --user NAME:PASSWORD ({said})")
     return NoAnswer("no node answers: " + listed(refusals))
@@ -242,7 +244,7 @@ def listed(refusals: dict[str, RequestError]) -> str:
     return "; ".join(f"{endpoint}: {text_of(error)}" for endpoint, error in refusals.items())
 
 
-def impatient(settings: Settings) -> Settings:
+def with_short_timeouts(settings: Settings) -> Settings:
     """Return the settings with short timeouts, except for those that the user has set."""
     dial_s, call_s = settings.dial_timeout, settings.command_timeout
     if "dial_timeout" not in settings.chosen:

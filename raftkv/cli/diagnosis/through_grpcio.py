@@ -27,11 +27,11 @@ _OPTIONS = (
     ("grpc.service_config_disable_resolution", 1),
     ("grpc.max_receive_message_length", -1),
 )
-_MEND_TLS = (
+_FIX_TLS = (
     "let a proxy in front of it announce HTTP/2 (ALPN h2), list the host among the certificate's subject alternative "
     "names, and give the root CA as --cacert"
 )
-_MEND_PLAIN = "let a proxy in front of it pass on gRPC unchanged: HTTP/2 on both sides, with trailers"
+_FIX_PLAIN = "let a proxy in front of it pass on gRPC unchanged: HTTP/2 on both sides, with trailers"
 
 
 def findings(settings: Settings, reached: Sequence[Caller]) -> list[Finding]:
@@ -56,22 +56,22 @@ def findings(settings: Settings, reached: Sequence[Caller]) -> list[Finding]:
         if target.host in remembered_names():
             click.echo(f"note: {endpoint} was not checked with grpcio: a name server is slow or fails", err=True)
             return None
-        trouble = _trouble(target, settings, caller.token)
-        if not trouble:
+        error_text = _grpcio_error(target, settings, caller.token)
+        if not error_text:
             return None
         # If this fails too, the node has gone in the meantime, and grpcio is not at fault.
         caller.call(paths.NODE_REPORT)
         return Finding(
             check="grpcio",
-            what=f"{endpoint} answers raftkv, but not grpcio: {trouble}",
+            what=f"{endpoint} answers raftkv, but not grpcio: {error_text}",
             why="clients that are built on a gRPC library might not be able to use this endpoint",
-            mend=_MEND_TLS if target.is_secure else _MEND_PLAIN,
+            mend=_FIX_TLS if target.is_secure else _FIX_PLAIN,
         )
 
     return [one for one in ask_all(reached, check) if isinstance(one, Finding)]
 
 
-def _trouble(target: Target, settings: Settings, token: str) -> str:
+def _grpcio_error(target: Target, settings: Settings, token: str) -> str:
     """Request a node's report through grpcio. Returns grpcio's error, or an empty string."""
     import grpc
 

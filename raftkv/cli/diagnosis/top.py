@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import click
 
 from raftkv.cli.exits import Failure
-from raftkv.cli.lazy import command, takes
+from raftkv.cli.lazy import command, positional_args
 from raftkv.cli.options import Duration, Settings, flag
 from raftkv.system.platforms import IS_WINDOWS
 
@@ -35,7 +35,7 @@ PLAIN_WIDTH = 140
 
 
 @command("top", examples=EXAMPLES)
-@takes("", "top command does not accept argument")
+@positional_args("", "top command does not accept argument")
 @click.option("--interval", type=Duration(), default="1s", show_default=True, help="Refresh interval.")
 @flag(
     "--once",

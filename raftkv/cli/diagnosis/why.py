@@ -21,7 +21,7 @@ import click
 
 from raftkv.cli.diagnosis.reports import Reports, Survey, listed, text_of, urls_of, without_scheme
 from raftkv.cli.exits import Failure
-from raftkv.cli.lazy import command, takes
+from raftkv.cli.lazy import command, positional_args
 from raftkv.cli.options import ENVIRONMENT_PREFIXES, Integer, Settings, flag, given
 from raftkv.diagnosis.why.timeline import Record, merge, parse_record
 from raftkv.durations import parse_time
@@ -69,7 +69,7 @@ def _moment(text: str) -> float | None:
 
 
 @command("why", examples=EXAMPLES)
-@takes("", "why command does not accept argument")
+@positional_args("", "why command does not accept argument")
 @click.option(
     "--since",
     type=Since(),

@@ -1,7 +1,7 @@
 """Prints the failovers and the absences of members that `raftkv why` has found, as sentences, JSON, a table or fields.
 
 A *flight record* is a node's log of elections and failures. The `Timeline` merges the events of all records, each
-`Placed` at its corrected time (`raftkv.diagnosis.why.timeline`). An event that `contradicts` the order of the others is
+`TimelineEvent` at its corrected time (`raftkv.diagnosis.why.timeline`). An event that `contradicts` the order of the others is
 marked with `~`.
 """
 
@@ -29,7 +29,7 @@ from raftkv.diagnosis.why.as_json import (
 )
 from raftkv.diagnosis.why.explanation import Failover
 from raftkv.diagnosis.why.incidents import Absence
-from raftkv.diagnosis.why.timeline import Placed, Record, Timeline
+from raftkv.diagnosis.why.timeline import Record, Timeline, TimelineEvent
 
 HEADINGS = ("BEGAN", "CAUSE", "FROM", "TO", "TERM", "OUTAGE")
 
@@ -52,9 +52,9 @@ class Report:
     silent: Mapping[str, str]
     failovers: Sequence[Failover]
     absences: Sequence[Absence]
-    exchanges: Sequence[Placed] = ()
+    exchanges: Sequence[TimelineEvent] = ()
     left_out: int = 0
-    events: Sequence[Placed] | None = None
+    events: Sequence[TimelineEvent] | None = None
 
 
 def printer(write_out: str) -> Callable[[Report], None]:
@@ -84,7 +84,7 @@ def _simple(report: Report) -> Iterator[str]:
         yield from _every_event(report)
         return
     dates = _Dates()
-    incidents: list[Failover | Absence | Placed] = [*report.failovers, *report.absences, *report.exchanges]
+    incidents: list[Failover | Absence | TimelineEvent] = [*report.failovers, *report.absences, *report.exchanges]
     if not incidents:
         yield "no failover in these records"
     for incident in sorted(incidents, key=lambda one: one.began_at if isinstance(one, Failover) else one.at):

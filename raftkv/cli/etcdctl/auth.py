@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raftkv.cli.answers import show_text
 from raftkv.cli.clients import caller_of
-from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.lazy import LazyGroup, positional_args
 from raftkv.cli.options import Settings
 from raftkv.pb import paths
 
@@ -22,7 +22,7 @@ auth = LazyGroup(
 
 
 @auth.subcommand("enable", "Require a login for every request.", examples="raftkv auth enable\n")
-@takes("", "auth enable command does not accept any arguments")
+@positional_args("", "auth enable command does not accept any arguments")
 def enable(settings: Settings) -> None:
     """Require a login for every request. Create the user `root` first; it gets the role `root` if necessary."""
     from raftkv.cli.printers.users import answer_printer
@@ -47,14 +47,14 @@ def enable(settings: Settings) -> None:
 
 
 @auth.subcommand("disable", "Allow every request without a login.", examples="raftkv --user root auth disable\n")
-@takes("", "auth disable command does not accept any arguments")
+@positional_args("", "auth disable command does not accept any arguments")
 def disable(settings: Settings) -> None:
     """Allow every request without a login. The users and roles are kept, but all current logins end."""
     show_text(settings, paths.AUTH_DISABLE, "Authentication Disabled\n")
 
 
 @auth.subcommand("status", "Show whether authentication is enabled.", examples="raftkv auth status\n")
-@takes("", "auth status command does not accept any arguments")
+@positional_args("", "auth status command does not accept any arguments")
 def status(settings: Settings) -> None:
     """Show whether authentication is enabled, and the auth revision, which counts changes to users and roles."""
     show_text(

@@ -27,7 +27,7 @@ import click
 
 from raftkv.cli.clients import async_client_of, target_of
 from raftkv.cli.exits import Exit, Failure, bad_arguments
-from raftkv.cli.lazy import Lazy, LazyGroup, takes
+from raftkv.cli.lazy import Lazy, LazyGroup, positional_args
 from raftkv.cli.options import Duration, Settings, flag
 from raftkv.cli.progress import Progress, bar
 from raftkv.cli.signals import stopping_gracefully
@@ -70,7 +70,7 @@ check = LazyGroup(
 
 
 @check.subcommand("perf", "Test whether the cluster is fast enough for a given load.", examples=EXAMPLES)
-@takes("")  # Extra arguments are ignored, as in etcdctl.
+@positional_args("")  # Extra arguments are ignored, as in etcdctl.
 @click.option(
     "--load",
     default="s",

@@ -15,7 +15,7 @@ import click
 from raftkv.cli.clients import async_client_of, target_of
 from raftkv.cli.etcdctl.check import DELETE_S, check_unused, free_space, size_of
 from raftkv.cli.exits import Failure
-from raftkv.cli.lazy import command, takes
+from raftkv.cli.lazy import command, positional_args
 from raftkv.cli.options import Settings, flag
 from raftkv.cli.signals import stopping_gracefully
 from raftkv.errors import RequestError
@@ -35,7 +35,7 @@ LOADS = {"s": Load(10_000, 50), "m": Load(100_000, 200), "l": Load(1_000_000, 50
 
 
 @command("datascale", examples=EXAMPLES)
-@takes("")  # Extra arguments are ignored, as in etcdctl.
+@positional_args("")  # Extra arguments are ignored, as in etcdctl.
 @click.option(
     "--load",
     default="s",

@@ -10,7 +10,7 @@ import click
 
 from raftkv.cli.answers import show_text
 from raftkv.cli.exits import bad_arguments
-from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.lazy import LazyGroup, positional_args
 from raftkv.cli.options import settings_of
 from raftkv.pb import paths
 
@@ -25,21 +25,21 @@ downgrade = LazyGroup(
 @downgrade.subcommand(
     "validate", "Check whether the cluster can be downgraded to a version.", examples="raftkv downgrade validate 3.6\n"
 )
-@takes("VERSION")
+@positional_args("VERSION")
 def validate(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     """Check whether the cluster can be downgraded to an older version of etcd."""
     _do(ctx, "validate", _version(arguments))
 
 
 @downgrade.subcommand("enable", "Start a downgrade to a version.", examples="raftkv downgrade enable 3.6\n")
-@takes("VERSION")
+@positional_args("VERSION")
 def enable(ctx: click.Context, arguments: tuple[str, ...]) -> None:
     """Start a downgrade to an older version of etcd."""
     _do(ctx, "enable", _version(arguments))
 
 
 @downgrade.subcommand("cancel", "Cancel a downgrade.", examples="raftkv downgrade cancel\n")
-@takes("")  # Extra arguments are ignored, as in etcdctl.
+@positional_args("")  # Extra arguments are ignored, as in etcdctl.
 def cancel(ctx: click.Context) -> None:
     """Cancel a downgrade to an older version of etcd. The command also succeeds if there is no downgrade to cancel."""
     _do(ctx, "cancel", "")

@@ -12,7 +12,7 @@ from raftkv.cli.answers import call
 from raftkv.cli.clients import client_of
 from raftkv.cli.etcdctl.holding import read_own_key
 from raftkv.cli.exits import Failure, bad_arguments
-from raftkv.cli.lazy import command, takes
+from raftkv.cli.lazy import command, positional_args
 from raftkv.cli.options import Integer, Settings, flag
 from raftkv.cli.signals import DEFAULT_TTL_S, Interrupted, interruptible
 from raftkv.pb import paths
@@ -27,7 +27,7 @@ raftkv elect -l primary                         show the current leader and all 
 
 
 @command("elect", examples=EXAMPLES)
-@takes("NAME [PROPOSAL]", "elect takes one election name argument and an optional proposal argument")
+@positional_args("NAME [PROPOSAL]", "elect takes one election name argument and an optional proposal argument")
 @flag("-l", "--listen", help="Show the leaders of the election without taking part in it.")
 @click.option(
     "--ttl",

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any, cast
 import click
 
 from raftkv.cli.answers import call, call_each
-from raftkv.cli.clients import HALF, await_names, caller_of
+from raftkv.cli.clients import HALF_OF_NAMES, await_dns, caller_of
 from raftkv.cli.exits import AlreadyReported, Failure
-from raftkv.cli.lab.reaching import advice_after
-from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.lab.reaching import local_cluster_advice
+from raftkv.cli.lazy import LazyGroup, positional_args
 from raftkv.cli.listed_urls import ONLY_PLAIN, safe_urls
 from raftkv.cli.options import Integer, Settings, given, settings_of, shared_flag
 from raftkv.errors import PermissionDenied, RequestError
@@ -56,7 +56,7 @@ endpoint = LazyGroup(
     examples=STATUS_EXAMPLES,
     shared_options=CLUSTER,
 )
-@takes("", "endpoint status command does not accept argument")
+@positional_args("", "endpoint status command does not accept argument")
 def status(ctx: click.Context) -> None:
     """Show the version, database size, leader, Raft term and log indexes of each server.
 
@@ -81,7 +81,7 @@ def status(ctx: click.Context) -> None:
     examples=HEALTH_EXAMPLES,
     shared_options=CLUSTER,
 )
-@takes("", "endpoint health command does not accept argument")
+@positional_args("", "endpoint health command does not accept argument")
 def health(ctx: click.Context) -> None:
     """Check that each server completes a linearizable read, and that no alarm is active; otherwise exit with code 1."""
     settings = endpoints_of(ctx)
@@ -94,10 +94,10 @@ def health(ctx: click.Context) -> None:
     def ask(address: str) -> EndpointHealth:
         started = time.monotonic()
         with caller_of(settings, [address]) as caller:
-            error = _trouble_of(caller)
+            error = _health_error(caller)
         return EndpointHealth(endpoint=address, took_s=time.monotonic() - started, error=error)
 
-    await_names(settings, share=HALF)
+    await_dns(settings, share=HALF_OF_NAMES)
     found = cast("list[EndpointHealth]", ask_all(settings.endpoints, ask))  # `ask` raises no RequestError.
     show(found)
     sick = [one for one in found if one.error]
@@ -105,11 +105,11 @@ def health(ctx: click.Context) -> None:
         for one in sick:
             click.echo(f"{one.endpoint} is unhealthy: failed to commit proposal: {one.error}", err=True)
     if sick:
-        raise Failure("unhealthy cluster" + advice_after(sick[0].error))
+        raise Failure("unhealthy cluster" + local_cluster_advice(sick[0].error))
 
 
 @endpoint.subcommand("hashkv", "Show the hash of each server's data.", examples=HASHKV_EXAMPLES, shared_options=CLUSTER)
-@takes("", "endpoint hashkv command does not accept argument")
+@positional_args("", "endpoint hashkv command does not accept argument")
 @click.option(
     "--rev", type=Integer(), default="0", help="Revision up to which the data is hashed; 0: the latest revision."
 )
@@ -126,7 +126,7 @@ def hashkv(ctx: click.Context, rev: int) -> None:
         raise Failure(errors[-1].message)
 
 
-def _trouble_of(caller: Caller) -> str:
+def _health_error(caller: Caller) -> str:
     """Return why a server is unhealthy, or an empty string."""
     from raftkv.pb.rpc_pb2 import AlarmType
 
@@ -168,7 +168,7 @@ def _ask_all(
     ):
         if isinstance(outcome, RequestError):
             errors.append(outcome)
-            advice = advice_after(outcome.message)
+            advice = local_cluster_advice(outcome.message)
             click.echo(f"Failed to get the {what} of endpoint {address} ({outcome.message}){advice}", err=True)
         else:
             found.append((address, outcome))

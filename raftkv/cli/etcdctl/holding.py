@@ -1,7 +1,7 @@
 """The steps of `raftkv lock` and `raftkv elect` once they are the owner: reading their key, and running a command.
 
 A *guard* is a helper process that ends the command before the lock expires, even if this process dies
-(`raftkv.system.guard`). An `Ending` describes how the command has ended. The *notice* is the time from its SIGTERM to
+(`raftkv.system.guard`). An `CommandResult` describes how the command has ended. The *notice* is the time from its SIGTERM to
 the expiry.
 """
 
@@ -24,7 +24,7 @@ from raftkv.cli.signals import DEFAULT_TTL_S
 
 if TYPE_CHECKING:
     from raftkv.client import Client, Lock
-    from raftkv.system.guard.wrapper import Ending, Guard
+    from raftkv.system.guard.wrapper import CommandResult, Guard
 
 KILLED = 255
 """Exit code if a signal has ended the command."""
@@ -72,23 +72,25 @@ def run_command(
     *,
     grace_max_s: float = math.inf,
     on_lost: Callable[[], object],
-) -> Ending:
+) -> CommandResult:
     """Run a command, which gets SIGTERM and at most `grace_max_s` later SIGKILL, both before the lock can expire."""
     from raftkv.client.coordination.contender_sync import ownership_of
 
-    hold = ownership_of(held)
-    notice_s = min(hold.granted_ttl * NOTICE_SHARE, grace_max_s + KILL_MARGIN_S)
+    ownership = ownership_of(held)
+    notice_s = min(ownership.granted_ttl * NOTICE_SHARE, grace_max_s + KILL_MARGIN_S)
     grace_s = max(notice_s - KILL_MARGIN_S, notice_s / 2)
     environment = dict(os.environb) | {
         b"RAFTKV_FENCING_TOKEN": b"%d" % held.fencing_token,
         b"ETCD_LOCK_KEY": held.key,
-        b"ETCD_LOCK_REV": b"%d" % hold.entry.seen_at,
+        b"ETCD_LOCK_REV": b"%d" % ownership.entry.seen_at,
     }
     sys.stdout.flush()
-    return guard.run(command, environment, left_s=lambda: hold.remaining() - notice_s, grace_s=grace_s, on_lost=on_lost)
+    return guard.run(
+        command, environment, left_s=lambda: ownership.remaining() - notice_s, grace_s=grace_s, on_lost=on_lost
+    )
 
 
-def failure_of(command: Sequence[str], ending: Ending) -> Failure | None:
+def failure_of(command: Sequence[str], ending: CommandResult) -> Failure | None:
     """Return the error for the end of a command, in the words of etcdctl; None if it has succeeded."""
     status = ending.status
     if ending.errno:

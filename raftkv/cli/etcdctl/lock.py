@@ -16,7 +16,7 @@ import click
 from raftkv.cli.clients import client_of
 from raftkv.cli.etcdctl.holding import RENEWALS_PER_TTL, failure_of, read_own_key, run_command, say
 from raftkv.cli.exits import Failure, bad_arguments
-from raftkv.cli.lazy import command, takes
+from raftkv.cli.lazy import command, positional_args
 from raftkv.cli.options import Integer, Settings, flag
 from raftkv.cli.signals import DEFAULT_TTL_S, Interrupted, interruptible
 from raftkv.errors import RequestError
@@ -39,7 +39,7 @@ LOST = "the lock was lost while the command ran"
 
 
 @command("lock", examples=EXAMPLES)
-@takes("NAME [COMMAND [ARG]...]", "lock takes a lock name argument and an optional command to execute")
+@positional_args("NAME [COMMAND [ARG]...]", "lock takes a lock name argument and an optional command to execute")
 @click.option(
     "--ttl",
     type=Integer(minimum=-(2**63)),

@@ -13,7 +13,7 @@ from raftkv.cli.clients import caller_of
 from raftkv.cli.etcdctl.endpoint import CLUSTER, endpoints_of
 from raftkv.cli.exits import AlreadyReported
 from raftkv.cli.goformat import duration
-from raftkv.cli.lazy import LazyGroup, command, takes
+from raftkv.cli.lazy import LazyGroup, command, positional_args
 from raftkv.cli.options import Settings
 from raftkv.errors import Outcome, RequestError
 from raftkv.pb import paths, rpc_pb2
@@ -35,14 +35,14 @@ alarm = LazyGroup(
 
 
 @alarm.subcommand("list", "List active alarms.", examples=LIST_EXAMPLES)
-@takes("", "alarm list command accepts no arguments")
+@positional_args("", "alarm list command accepts no arguments")
 def alarm_list(settings: Settings) -> None:
     """List the active alarms (NOSPACE or CORRUPT), and the member that has raised each of them."""
     show_answer(settings, "alarm", paths.ALARM)
 
 
 @alarm.subcommand("disarm", "Clear all alarms.", examples=DISARM_EXAMPLES)
-@takes("", "alarm disarm command accepts no arguments")
+@positional_args("", "alarm disarm command accepts no arguments")
 def alarm_disarm(settings: Settings) -> None:
     """Clear all active alarms, and print them. A node raises an alarm again if its cause remains."""
     from raftkv.cli.printers import printer
@@ -59,7 +59,7 @@ def alarm_disarm(settings: Settings) -> None:
 
 
 @command("defrag", examples=DEFRAG_EXAMPLES, shared_options=CLUSTER)
-@takes("")  # Extra arguments are ignored, as in etcdctl.
+@positional_args("")  # Extra arguments are ignored, as in etcdctl.
 @click.option(
     "--data-dir", default="", metavar="DIR", help="Defragment the database in this data directory of a stopped server."
 )

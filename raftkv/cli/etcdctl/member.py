@@ -13,7 +13,7 @@ import click
 from raftkv.cli.answers import call
 from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import Failure, bad_arguments
-from raftkv.cli.lazy import Lazy, LazyGroup, takes
+from raftkv.cli.lazy import Lazy, LazyGroup, positional_args
 from raftkv.cli.options import OneOf, Settings, flag
 from raftkv.errors import RequestError
 from raftkv.pb import paths
@@ -42,7 +42,7 @@ member = LazyGroup(
 
 
 @member.subcommand("add", "Add a member, and print the settings with which to start it.", examples=ADD_EXAMPLES)
-@takes("NAME")
+@positional_args("NAME")
 @click.option("--peer-urls", default="", metavar="URLS", help="Peer URLs of the new member.")
 @flag("--learner", help="Add the member as a learner, which does not vote until it is promoted.")
 def member_add(settings: Settings, arguments: tuple[str, ...], peer_urls: str, learner: bool) -> None:
@@ -70,14 +70,14 @@ def member_add(settings: Settings, arguments: tuple[str, ...], peer_urls: str, l
 
 
 @member.subcommand("remove", "Remove a member from the cluster.", examples=REMOVE_EXAMPLES)
-@takes("NAME|MEMBER_ID", "member ID is not provided")
+@positional_args("NAME|MEMBER_ID", "member ID is not provided")
 def member_remove(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Remove a member from the cluster. Its node stops, at once or after its next start."""
     _change(settings, "member_remove", arguments[0], paths.MEMBER_REMOVE)
 
 
 @member.subcommand("update", "Change a member's peer URLs.", examples=UPDATE_EXAMPLES)
-@takes("NAME|MEMBER_ID", "member ID is not provided")
+@positional_args("NAME|MEMBER_ID", "member ID is not provided")
 @click.option("--peer-urls", default="", metavar="URLS", help="New peer URLs of the member.")
 def member_update(settings: Settings, arguments: tuple[str, ...], peer_urls: str) -> None:
     """Change the peer URLs of a member, before you restart the member with the new URLs."""
@@ -88,14 +88,14 @@ def member_update(settings: Settings, arguments: tuple[str, ...], peer_urls: str
 
 
 @member.subcommand("promote", "Promote a learner to a voting member.", examples=PROMOTE_EXAMPLES)
-@takes("NAME|MEMBER_ID", "member ID is not provided")
+@positional_args("NAME|MEMBER_ID", "member ID is not provided")
 def member_promote(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Promote a learner to a voting member. A learner can only be promoted after it has caught up with the leader."""
     _change(settings, "member_promote", arguments[0], paths.MEMBER_PROMOTE)
 
 
 @member.subcommand("list", "List members with ID, status, name and addresses.", examples=LIST_EXAMPLES)
-@takes("", "member list command does not accept argument")
+@positional_args("", "member list command does not accept argument")
 @click.option(
     "--consistency",
     type=OneOf("l", "s"),

@@ -12,7 +12,7 @@ import click
 from raftkv.cli.clients import caller_of
 from raftkv.cli.etcdctl.member import checked_urls, id_of, remind_of_zone, warn_of_plain_urls
 from raftkv.cli.exits import Failure, bad_arguments
-from raftkv.cli.lazy import command, takes
+from raftkv.cli.lazy import command, positional_args
 from raftkv.cli.options import Duration, Settings
 from raftkv.errors import (
     LEARNER_NOT_READY,
@@ -37,7 +37,7 @@ RECHECK_INTERVAL_S = 1.0
 
 
 @command("replace", examples=EXAMPLES)
-@takes("NAME|MEMBER_ID", "member name or ID is not provided")
+@positional_args("NAME|MEMBER_ID", "member name or ID is not provided")
 @click.option(
     "--name", default="", metavar="NAME", help="Name of the new member.  [default: the name of the old member]"
 )

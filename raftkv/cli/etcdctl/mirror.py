@@ -15,7 +15,7 @@ import click
 
 from raftkv.cli.clients import async_client_of
 from raftkv.cli.exits import Exit, bad_arguments
-from raftkv.cli.lazy import command, takes
+from raftkv.cli.lazy import command, positional_args
 from raftkv.cli.options import Endpoints, Flag, Integer, Settings, flag, password_of
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ OPERATIONS_MAX = 128
 
 
 @command("make-mirror", examples=EXAMPLES)
-@takes("DESTINATION", "make-mirror takes one destination argument")
+@positional_args("DESTINATION", "make-mirror takes one destination argument")
 @click.option("--prefix", default="", help="Mirror only the keys with this prefix.  [default: all keys]")
 @click.option(
     "--rev",

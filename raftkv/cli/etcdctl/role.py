@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from raftkv.cli.answers import show_text
 from raftkv.cli.exits import bad_arguments
-from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.lazy import LazyGroup, positional_args
 from raftkv.cli.options import Settings, flag
 from raftkv.pb import paths
 from raftkv.pb.key_ranges import WHOLE_END, prefix_end
@@ -31,21 +31,21 @@ role = LazyGroup(
 
 
 @role.subcommand("add", "Add a role.", examples="raftkv role add readers\n")
-@takes("ROLE", "role add command requires role name as its argument")
+@positional_args("ROLE", "role add command requires role name as its argument")
 def add(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Add a role without permissions."""
     show_text(settings, paths.ROLE_ADD, f"Role {arguments[0]} created\n", name=arguments[0])
 
 
 @role.subcommand("delete", "Delete a role, and revoke it from all users.", examples="raftkv role delete readers\n")
-@takes("ROLE", "role delete command requires role name as its argument")
+@positional_args("ROLE", "role delete command requires role name as its argument")
 def delete(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Delete a role, and revoke it from all users."""
     show_text(settings, paths.ROLE_DELETE, f"Role {arguments[0]} deleted\n", role=arguments[0])
 
 
 @role.subcommand("get", "Show a role's permissions.", examples="raftkv role get readers\n")
-@takes("ROLE", "role get command requires role name as its argument")
+@positional_args("ROLE", "role get command requires role name as its argument")
 def get(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Show the permissions of a role."""
     name = arguments[0]
@@ -53,7 +53,7 @@ def get(settings: Settings, arguments: tuple[str, ...]) -> None:
 
 
 @role.subcommand("list", "List roles.", examples="raftkv role list\n")
-@takes("", "role list command requires no arguments")
+@positional_args("", "role list command requires no arguments")
 def list_roles(settings: Settings) -> None:
     """List the roles."""
     show_text(settings, paths.ROLE_LIST, lambda answer: "".join(f"{name}\n" for name in answer.roles))
@@ -64,7 +64,7 @@ def list_roles(settings: Settings) -> None:
     "Grant a role the permission to read or write keys.",
     examples="raftkv role grant-permission readers read config/ --prefix\nraftkv role grant-permission writers readwrite a b\n",
 )
-@takes("ROLE read|write|readwrite KEY [RANGE_END]")
+@positional_args("ROLE read|write|readwrite KEY [RANGE_END]")
 @flag("--prefix", help="Grant the permission for all keys with the prefix KEY.")
 @flag("--from-key", help="Grant the permission for KEY and all greater keys.")
 def grant_permission(settings: Settings, arguments: tuple[str, ...], prefix: bool, from_key: bool) -> None:
@@ -84,7 +84,7 @@ def grant_permission(settings: Settings, arguments: tuple[str, ...], prefix: boo
     "Revoke a permission of a role.",
     examples="raftkv role revoke-permission readers config/ --prefix\n",
 )
-@takes("ROLE KEY [RANGE_END]")
+@positional_args("ROLE KEY [RANGE_END]")
 @flag("--prefix", help="Revoke the permission for all keys with the prefix KEY.")
 @flag("--from-key", help="Revoke the permission for KEY and all greater keys.")
 def revoke_permission(settings: Settings, arguments: tuple[str, ...], prefix: bool, from_key: bool) -> None:

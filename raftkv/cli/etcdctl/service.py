@@ -6,7 +6,7 @@
 
 Each round has a lease of its own, which is revoked only after all processes of the command have ended. A *standby*
 waits for the lock. A *guard* is a helper process that ends the command before the lease expires (`raftkv.system.guard`),
-and an `Ending` describes how the command has ended.
+and an `CommandResult` describes how the command has ended.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from raftkv.client.threads.forwarding import finished
 from raftkv.errors import NotFound, RequestError, SessionExpired, Unreachable
 from raftkv.net.connect_reason import count_rejected_certificates
 from raftkv.system.guard.channel import STOPPING, not_ignored
-from raftkv.system.guard.wrapper import Ending, Guard
+from raftkv.system.guard.wrapper import CommandResult, Guard
 from raftkv.system.log_output import LogOutput, unblock_stream
 
 RETRY_S = 0.2
@@ -89,7 +89,7 @@ class Service:
                 pass  # There is a connection, and a lasting error recurs in `_acquire`.
             return
 
-    def _round(self) -> Ending | None:
+    def _round(self) -> CommandResult | None:
         """Wait for the lock, and run the command. Returns None if this process is to be a standby again."""
         with Guard(is_service=True, is_mixed=self._is_mixed) as guard:
             lease, held = self._acquire()
@@ -99,7 +99,7 @@ class Service:
                 ending = run_command(guard, held, self._command, on_lost=lambda: self._report_loss(lease, held))
                 self._revoke(lease)
             if guard.is_stopping:  # As for systemd, a command that the signal has ended has not failed.
-                return Ending() if -ending.status in STOPPING else ending
+                return CommandResult() if -ending.status in STOPPING else ending
             if ending.is_lost:
                 return None
             if ending.has_leftovers and not ending.status:  # The workers of a crashed server are no daemon.
@@ -116,7 +116,7 @@ class Service:
                     sender.runner,
                     self._ttl,
                     timeout=sender.timeout,
-                    goes_with_client=True,  # Closing the client revokes the lease.
+                    revoke_on_close=True,  # Closing the client revokes the lease.
                     renewals_per_ttl=RENEWALS_PER_TTL,
                 )
                 held = self._client.lock(os.fsencode(self._name), lease=lease)

@@ -2,7 +2,7 @@
 
 `status` and `restore` read both raftkv's format (`raftkv.state.machine.export`) and etcd's.
 
-After a restore, the revision *jumps* ahead, as with etcd's `--bump-revision`. `Fencing` has the options for that
+After a restore, the revision *jumps* ahead, as with etcd's `--bump-revision`. `JumpOptions` has the options for that
 (`raftkv.state.machine.jumps`). `Skips` are the log entries of `--skip-entry`, which are treated as empty.
 """
 
@@ -25,7 +25,7 @@ import click
 from raftkv.cli.answers import call_each
 from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import Exit, Failure, bad_arguments
-from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.lazy import LazyGroup, positional_args
 from raftkv.cli.options import Integer, Settings, flag, settings_of
 from raftkv.cli.progress import Progress
 from raftkv.cli.restore_options import keep_leases_option, keep_revision_option, skip_entry_option
@@ -54,7 +54,7 @@ snapshot = LazyGroup(
 
 
 @snapshot.subcommand("save", "Save a snapshot of one server to a file.", examples=SAVE_EXAMPLES)
-@takes("FILE", "snapshot save expects one argument")
+@positional_args("FILE", "snapshot save expects one argument")
 @click.option(
     "--data-dir",
     default="",
@@ -206,7 +206,7 @@ def _file_errors(path: Path) -> Iterator[None]:
 @snapshot.subcommand(
     "restore", "Create the data directory of a new member from a snapshot.", examples=RESTORE_EXAMPLES, extra="server"
 )
-@takes("FILE", "snapshot restore requires exactly one argument")
+@positional_args("FILE", "snapshot restore requires exactly one argument")
 @click.option("--data-dir", default="", metavar="DIR", help="Data directory to create.  [default: NAME.raftkv]")
 @click.option("--name", default="default", metavar="NAME", help="Name of this member.  [default: default]")
 @click.option(
@@ -283,11 +283,11 @@ def restore(
 
     from raftkv.config import DEFAULT_PEER_URL, DEFAULT_TOKEN, ServerConfig, parse_initial_cluster, parse_urls
     from raftkv.offline.restoring import restore as make_data_dir
-    from raftkv.state.machine.jumps import Fencing
+    from raftkv.state.machine.jumps import JumpOptions
 
     if keep_revision and (bump_revision or mark_compacted):
         raise bad_arguments("--keep-revision is given with --bump-revision or --mark-compacted; allowed: one of them")
-    fencing = Fencing(
+    fencing = JumpOptions(
         keeps_revision=keep_revision,
         keeps_leases=keep_leases,
         bump_revision=bump_revision,
@@ -325,7 +325,7 @@ def restore(
 @snapshot.subcommand(
     "status", "Verify a snapshot file, and show its hash, revision and size.", examples=STATUS_EXAMPLES, extra="server"
 )
-@takes("FILE", "snapshot status requires exactly one argument")
+@positional_args("FILE", "snapshot status requires exactly one argument")
 def status(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Verify the whole snapshot FILE, and show its hash, revision, number of keys, size and version."""
     path = _existing(arguments[0], "stat")

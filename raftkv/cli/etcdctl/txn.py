@@ -20,7 +20,7 @@ from raftkv.cli.answers import call
 from raftkv.cli.etcdctl import kv, requests
 from raftkv.cli.exits import Exit, Failure
 from raftkv.cli.goformat import parse_int, unquote
-from raftkv.cli.lazy import command, takes
+from raftkv.cli.lazy import command, positional_args
 from raftkv.cli.options import Settings, flag, given
 from raftkv.cli.text_input import NOT_UTF8, as_text, bad_line
 from raftkv.pb import paths
@@ -67,7 +67,7 @@ _FIELDS = {
 
 
 @command("txn", examples=EXAMPLES)
-@takes("", "txn command does not accept argument")
+@positional_args("", "txn command does not accept argument")
 @flag("-i", "--interactive", help="Print a prompt before each part of the transaction.")
 def txn(settings: Settings, interactive: bool) -> None:
     """Read a transaction from stdin, and apply it atomically.

@@ -9,7 +9,7 @@ import click
 from raftkv.cli.answers import show_text
 from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import bad_arguments
-from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.lazy import LazyGroup, positional_args
 from raftkv.cli.options import Flag, Settings, flag
 from raftkv.cli.text_input import NOT_UTF8, as_text, bad_line
 from raftkv.net.credentials import secret_text
@@ -38,7 +38,7 @@ INTERACTIVE = click.option(
 
 
 @user.subcommand("add", "Add a user.", examples="raftkv user add bob\nraftkv user add backup --no-password\n")
-@takes("NAME[:PASSWORD]", "user add command requires user name as its argument")
+@positional_args("NAME[:PASSWORD]", "user add command requires user name as its argument")
 @INTERACTIVE
 @flag(
     "--no-password",
@@ -66,14 +66,14 @@ def add(
 
 
 @user.subcommand("delete", "Delete a user, and end all logins of that user.", examples="raftkv user delete bob\n")
-@takes("NAME", "user delete command requires user name as its argument")
+@positional_args("NAME", "user delete command requires user name as its argument")
 def delete(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Delete a user. All logins of the user end at once on all members."""
     show_text(settings, paths.USER_DELETE, f"User {arguments[0]} deleted\n", name=arguments[0])
 
 
 @user.subcommand("get", "Show a user's roles.", examples="raftkv user get bob\nraftkv user get bob --detail\n")
-@takes("NAME", "user get command requires user name as its argument")
+@positional_args("NAME", "user get command requires user name as its argument")
 @flag("--detail", help="Also show the permissions of the user's roles.")
 def get(settings: Settings, arguments: tuple[str, ...], detail: bool) -> None:
     """Show a user's roles."""
@@ -94,14 +94,14 @@ def get(settings: Settings, arguments: tuple[str, ...], detail: bool) -> None:
 
 
 @user.subcommand("list", "List users.", examples="raftkv user list\n")
-@takes("", "user list command requires no arguments")
+@positional_args("", "user list command requires no arguments")
 def list_users(settings: Settings) -> None:
     """List the users."""
     show_text(settings, paths.USER_LIST, lambda answer: "".join(f"{name}\n" for name in answer.users))
 
 
 @user.subcommand("passwd", "Change a user's password.", examples="raftkv user passwd bob\n")
-@takes("NAME", "user passwd command requires user name as its argument")
+@positional_args("NAME", "user passwd command requires user name as its argument")
 @INTERACTIVE
 def passwd(settings: Settings, arguments: tuple[str, ...], interactive: bool) -> None:
     """Change the password of a user, who must then log in again everywhere."""
@@ -112,7 +112,7 @@ def passwd(settings: Settings, arguments: tuple[str, ...], interactive: bool) ->
 
 
 @user.subcommand("grant-role", "Grant a role to a user.", examples="raftkv user grant-role bob readers\n")
-@takes("NAME ROLE", "user grant command requires user name and role name as its argument")
+@positional_args("NAME ROLE", "user grant command requires user name and role name as its argument")
 def grant_role(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Grant a role to a user. The role root has all permissions."""
     name, role = arguments
@@ -120,7 +120,7 @@ def grant_role(settings: Settings, arguments: tuple[str, ...]) -> None:
 
 
 @user.subcommand("revoke-role", "Revoke a role from a user.", examples="raftkv user revoke-role bob readers\n")
-@takes("NAME ROLE", "user revoke-role requires user name and role name as its argument")
+@positional_args("NAME ROLE", "user revoke-role requires user name and role name as its argument")
 def revoke_role(settings: Settings, arguments: tuple[str, ...]) -> None:
     """Revoke a role from a user. If a watch of this user needs the revoked role, the watch ends."""
     name, role = arguments

@@ -19,7 +19,7 @@ from raftkv.cli.keys.spelling import json_field, shown
 from raftkv.cli.keys.spool import Spool
 from raftkv.cli.keys.stored import Stored
 from raftkv.cli.keys.work import Recognizer, Work
-from raftkv.client.ttl_leases import EARLY
+from raftkv.client.ttl_leases import EARLY_EXPIRY_FRACTION
 from raftkv.client.values import KeyValue
 from raftkv.errors import PermissionDenied
 from raftkv.pb.key_ranges import prefix_end
@@ -155,8 +155,8 @@ def _has_expiry(item: KeyValue, expiry: Expiry, stored: Stored) -> bool:
     """Return whether the key's lease has had this TTL left at some time, so that a repeated import writes nothing."""
     if not item.lease:
         return False
-    # Keys share leases, so a lease can be shorter than the requested TTL by the fraction `EARLY`.
-    return stored.remaining_s(item) - TTL_SLACK_S <= expiry[0] <= stored.granted_s(item) / (1 - EARLY)
+    # Keys share leases, so a lease can be shorter than the requested TTL by the fraction `EARLY_EXPIRY_FRACTION`.
+    return stored.remaining_s(item) - TTL_SLACK_S <= expiry[0] <= stored.granted_s(item) / (1 - EARLY_EXPIRY_FRACTION)
 
 
 def _stored_at(rows: Spool[Row], prefix: bytes, stored: Stored) -> Iterator[KeyValue]:

@@ -20,7 +20,7 @@ import click
 from raftkv.cli.clients import client_of
 from raftkv.cli.exits import Exit, Failure
 from raftkv.cli.keys.spelling import counted, json_field
-from raftkv.cli.lazy import command, takes
+from raftkv.cli.lazy import command, positional_args
 from raftkv.cli.options import Integer, Settings, wants_json
 from raftkv.cli.progress import Progress, bar
 from raftkv.cli.signals import Interrupted, ending_signals, interruptible
@@ -45,7 +45,7 @@ _LINE_END: Final = b"}\n"
 
 
 @command("export", examples=EXAMPLES)
-@takes("[PREFIX]", "export command takes at most one argument, a prefix; redirect its output with > FILE")
+@positional_args("[PREFIX]", "export command takes at most one argument, a prefix; redirect its output with > FILE")
 @click.option("--rev", type=Integer(), default="0", help="Revision at which the keys are read; 0: the latest revision.")
 def export(settings: Settings, arguments: tuple[str, ...], rev: int) -> None:
     """Print the keys that begin with PREFIX as JSON Lines, all at one revision, for `raftkv import`.

@@ -21,7 +21,7 @@ from raftkv.cli.clients import caller_of, client_of
 from raftkv.cli.exits import Exit, Failure, bad_arguments
 from raftkv.cli.keys.rows import BadInput, Row
 from raftkv.cli.keys.spelling import counted, shown
-from raftkv.cli.lazy import command, takes
+from raftkv.cli.lazy import command, positional_args
 from raftkv.cli.options import ENVIRONMENT_PREFIXES, OneOf, Settings, flag, wants_json
 from raftkv.cli.progress import Progress, bar
 from raftkv.errors import PermissionDenied, RequestError
@@ -45,7 +45,7 @@ _NOT_IN_UNDO: Final = ("write_out", "hex", "debug", "password", "auth_jwt_token"
 
 
 @command("import", examples=EXAMPLES)
-@takes("FILE", "import command needs one argument: a file, a folder, or - for stdin")
+@positional_args("FILE", "import command needs one argument: a file, a folder, or - for stdin")
 @click.option("--prefix", help="Put this before each key. After a letter or digit, a / is added.")
 @click.option("--strip-prefix", metavar="PREFIX", help="First remove this from each key. It gets a / like --prefix.")
 @click.option(

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import bad_arguments
 from raftkv.cli.keys.spelling import json_field, shown
-from raftkv.cli.lazy import command, takes
+from raftkv.cli.lazy import command, positional_args
 from raftkv.cli.options import Settings, wants_json
 from raftkv.pb import paths
 from raftkv.pb.folders import Entry, Listing
@@ -27,7 +27,7 @@ raftkv ls app/ -w json
 
 
 @command("ls", examples=EXAMPLES)
-@takes("[PREFIX]")
+@positional_args("[PREFIX]")
 def ls(settings: Settings, arguments: tuple[str, ...]) -> None:
     """List the keys and folders that begin with PREFIX, with the number of keys in each folder.
 

@@ -102,7 +102,7 @@ class Move:
             return {}
         readable_key = min(self.lacking)
         is_empty = not has_settings and _is_empty(settings, caller, readable_key, never_had_work=is_renamed)
-        finished, present = self.fates(kv, caller, wanted)
+        finished, present = self.finished_and_present(kv, caller, wanted)
         possible = wanted - present - finished
         is_whole = _has_whole_history(caller, readable_key)  # Asked last, because a compaction can happen meanwhile.
         if is_forced or (is_empty and is_whole):
@@ -114,7 +114,7 @@ class Move:
         self.doubtful_count = sum(work in possible and work not in chosen for work in self.lacking.values())
         return {key: work for key, work in self.lacking.items() if work in chosen}
 
-    def fates(self, kv: Client, caller: Caller, wanted: set[Work]) -> tuple[set[Work], set[Work]]:
+    def finished_and_present(self, kv: Client, caller: Caller, wanted: set[Work]) -> tuple[set[Work], set[Work]]:
         """Return the work that the history shows as finished, and the work that the store has in any state."""
         past = self._past
         for queue in sorted({work.queue for work in (*wanted, *past.present) if work.queue}):

@@ -57,7 +57,7 @@ class RevertedWork:
         for kv, _ in steps:
             move.add(kv.key, kv.value, works[kv.key], exists=False)
         with client_of(self._settings) as client:
-            finished, present = move.fates(client, self._caller, set(move.lacking.values()))
+            finished, present = move.finished_and_present(client, self._caller, set(move.lacking.values()))
         moved = {works[key] for key in missing if is_job_itself(key, works[key])} & present
         done = {key for key, work in move.lacking.items() if work in finished or work in moved}
         return done, move.lacking.keys() - done - self._in_history(revision)

@@ -56,7 +56,7 @@ class Writer:
         self.is_in_doubt = False
         self.is_interrupted = False
         self._sender = kv.sender
-        self._flying: deque[tuple[Group, Result]] = deque()
+        self._in_flight: deque[tuple[Group, Result]] = deque()
 
     def checked(self, changes: Iterable[Change]) -> Iterator[Change]:
         """Yield the changes, and then ask the servers whether they accept the largest, without applying it.
@@ -97,19 +97,19 @@ class Writer:
             try:
                 self._write_groups([first] if might_fit else small)
             finally:
-                while self._flying:  # The caller reports what was written, so no write may follow.
+                while self._in_flight:  # The caller reports what was written, so no write may follow.
                     with suppress(RequestError):
-                        self._wait(*self._flying.popleft())
+                        self._wait(*self._in_flight.popleft())
 
     def _write_groups(self, groups: Iterable[Group]) -> None:
         for group, request in self._prepared(groups):
             if self.is_interrupted:
                 break
-            if len(self._flying) >= CHUNKS_IN_FLIGHT:
-                self._settle(*self._flying.popleft())
-            self._flying.append((group, self._send(request)))
-        while self._flying:
-            self._settle(*self._flying.popleft())
+            if len(self._in_flight) >= CHUNKS_IN_FLIGHT:
+                self._wait_and_retry(*self._in_flight.popleft())
+            self._in_flight.append((group, self._send(request)))
+        while self._in_flight:
+            self._wait_and_retry(*self._in_flight.popleft())
 
     def _prepared(self, groups: Iterable[Group]) -> Iterator[tuple[Group, TxnRequest]]:
         """Build requests in advance. A server often answers all transactions in flight together, and then has no work."""
@@ -120,16 +120,16 @@ class Writer:
     def _interrupt(self, *_: object) -> None:
         self.is_interrupted = True
 
-    def _settle(self, group: Group, result: Result, attempts: int = LEASE_ATTEMPTS) -> None:
+    def _wait_and_retry(self, group: Group, result: Result, attempts: int = LEASE_ATTEMPTS) -> None:
         try:
             self._wait(group, result)
         except RequestError as error:
             if len(group) > 1 and (error.message.startswith(TOO_MANY_OPERATIONS) or _is_too_large(error)):
                 for part in _groups(group, min(CHUNK_ROWS, (_count(group) + 1) // 2), CHUNK_BYTES):
-                    self._settle(part, self._send(self._request(part)))
+                    self._wait_and_retry(part, self._send(self._request(part)))
             elif attempts > 1 and self._sender.expiry.forget(error) and self._sender.evictable.forget(error):
                 # A lease with a short TTL has ended.
-                self._settle(group, self._send(self._request(group)), attempts - 1)
+                self._wait_and_retry(group, self._send(self._request(group)), attempts - 1)
             else:
                 raise
 
@@ -173,7 +173,7 @@ class Writer:
         """Request the missing leases together, because the keys of a cache have many different TTLs."""
         sender = self._sender
         wanted = [(sender.evictable if is_evictable else sender.expiry, ttl) for ttl, is_evictable in expiries]
-        found = [leases.at_hand(ttl) for leases, ttl in wanted]
+        found = [leases.take_cached(ttl) for leases, ttl in wanted]
         missing = [one for one, lease in zip(wanted, found, strict=True) if not lease]
 
         async def take_all(_: object) -> list[int]:
@@ -193,14 +193,16 @@ def _bundles(changes: Spool[Change], work: Mapping[bytes, Work]) -> Iterator[Bun
         return
     with Spool[tuple[bytes, int, bytes | None, Expiry | None, bytes]]() as ordered:
         ordered.extend(
-            (_place_of(work[key]), line, value, expiry, key) for key, line, value, expiry, *_ in changes if key in work
+            (_sort_key_of(work[key]), line, value, expiry, key)
+            for key, line, value, expiry, *_ in changes
+            if key in work
         )
         for _, rows in groupby(ordered, key=itemgetter(0)):
             yield tuple((key, line, value, expiry, None, ABSENT) for _, line, value, expiry, key in rows)
     yield from ((change,) for change in changes if change[0] not in work)
 
 
-def _place_of(work: Work) -> bytes:
+def _sort_key_of(work: Work) -> bytes:
     return b"job %b\0%b" % work if work.queue else b"schedule " + work.name
 
 

@@ -305,7 +305,7 @@ def _run(
 
     # The guard is a process that heals the local cluster if this one dies.
     guard = start_guard(cluster.directory) if cluster is not None else None
-    trouble: RaftkvError | None = None
+    drill_error: RaftkvError | None = None
     signalled = threading.Event()
     console = Console(stderr=True)
     try:
@@ -315,7 +315,7 @@ def _run(
                 with suppress(asyncio.CancelledError):
                     asyncio.run(_until_signalled(drill, signalled))
             except RaftkvError as error:
-                trouble = error
+                drill_error = error
     finally:
         if guard is not None:
             guard.dismiss()
@@ -332,8 +332,8 @@ def _run(
     if signalled.is_set():
         click.echo("interrupted: the drill has stopped", err=True)
         return Exit.INTERRUPTED
-    if trouble is not None:
-        raise trouble
+    if drill_error is not None:
+        raise drill_error
     return Exit.OK if is_passed(drill.rounds, drill.planned) else Exit.FAILED
 
 

@@ -26,7 +26,7 @@ def directions(cluster: LocalCluster) -> str:
     return "\n".join([*page, f"{_export(cluster, 'ETCDCTL_')} ETCDCTL_API=3", _export(cluster, "RAFTKV_")])
 
 
-def advice_after(error: str) -> str:
+def local_cluster_advice(error: str) -> str:
     """Return what to add to an error if nothing listens at the default endpoint, but a local cluster runs."""
     directory = Path(os.environ.get(DIRECTORY_VARIABLE) or DEFAULT_DIRECTORY)
     if f"{DEFAULT_ENDPOINT}: connection refused" not in error.lower() or not os.path.isdir(directory):

@@ -9,7 +9,7 @@ from dataclasses import replace
 import click
 
 from raftkv.cli.exits import Failure
-from raftkv.cli.lazy import command, takes
+from raftkv.cli.lazy import command, positional_args
 from raftkv.cli.options import Endpoints, Settings, flag, password_of
 from raftkv.errors import ConfigError
 
@@ -23,7 +23,7 @@ SCHEME = "etcd://"
 
 
 @command("migrate", examples=EXAMPLES)
-@takes("SOURCE", "migrate takes one argument, the etcd to copy: etcd://HOST:PORT")
+@positional_args("SOURCE", "migrate takes one argument, the etcd to copy: etcd://HOST:PORT")
 @click.option("--prefix", default="", help="Copy only the keys with this prefix.  [default: all keys]")
 @flag(
     "--replace",

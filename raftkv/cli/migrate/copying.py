@@ -104,7 +104,7 @@ class Copy:
 
     Attributes:
         revision: revision of the source up to which everything was copied.
-        looked_at: number of keys that the current comparison has read from the source.
+        keys_read: number of keys that the current comparison has read from the source.
         changes: number of changes that were copied after the first full copy.
     """
 
@@ -124,7 +124,7 @@ class Copy:
         self._tell = tell
         self.replay = Replay(destination, leases, tell=tell)
         self.revision = 0
-        self.looked_at = 0
+        self.keys_read = 0
         self.changes = 0
 
     # All keys.
@@ -169,8 +169,8 @@ class Copy:
         leases = set(found.leased)
         if not self._prefix:
             with suppress(PermissionDenied):  # Their holders find out at the next renewal.
-                leases.update(await self.replay.patiently(self._source.leases))
-        ended = await self.replay.patiently(lambda: self._leases.hand_over(leases))
+                leases.update(await self.replay.retrying(self._source.leases))
+        ended = await self.replay.retrying(lambda: self._leases.hand_over(leases))
         await self.replay.delete(key for lease in ended for key in found.leased.get(lease, ()))
         return len(found.leased.keys() - ended)
 
@@ -187,7 +187,7 @@ class Copy:
     async def _compared(self, revision: int) -> Comparison:
         found, order = Comparison(), Order()
         missing: dict[int, KeyValue] = {}  # For each lease, the oldest key that the destination lacks.
-        self.looked_at = 0
+        self.keys_read = 0
         source = self._source.range(prefix=self._prefix, revision=revision)
         destination = self._through_outages(self._destination.range(prefix=self._prefix))
         there = await anext(destination, None)
@@ -196,7 +196,7 @@ class Copy:
                 found.surplus.append(there.key)
                 there = await anext(destination, None)
             found.add(here)
-            self.looked_at += 1
+            self.keys_read += 1
             if there is not None and there.key == here.key:
                 order.add(here, there)
                 there = await anext(destination, None)
@@ -204,7 +204,7 @@ class Copy:
                 missing[here.lease] = here
         if there is not None:
             found.surplus += [there.key, *[item.key async for item in destination]]
-        ended = await self.replay.patiently(lambda: self._leases.check(missing.keys() - {0}))
+        ended = await self.replay.retrying(lambda: self._leases.check(missing.keys() - {0}))
         for lease in missing.keys() - ended:
             order.add(missing[lease], None)
         found.revision, found.first_wrong = source.revision, order.first_wrong()
@@ -216,7 +216,7 @@ class Copy:
                 yield item
 
     async def _through_outages(self, items: AsyncIterator[KeyValue]) -> AsyncIterator[KeyValue]:
-        while (item := await self.replay.patiently(lambda: anext(items, None))) is not None:
+        while (item := await self.replay.retrying(lambda: anext(items, None))) is not None:
             yield item
 
     # Changes.

@@ -82,7 +82,7 @@ class Replay:
 
     Attributes:
         count: number of changes that were written.
-        torn: number of steps that were split, because they had too many changes.
+        split_steps: number of steps that were split, because they had too many changes.
         left_out: keys that the destination has rejected, and the reasons.
     """
 
@@ -99,7 +99,7 @@ class Replay:
         self._operations_max = operations_max
         self._tell = tell
         self.count = 0
-        self.torn = 0
+        self.split_steps = 0
         self.left_out: dict[bytes, str] = {}
 
     async def write_keys(
@@ -138,7 +138,7 @@ class Replay:
             await self._write_window(await self._with_leases(window, self._leases.copy))
             self.count += sum(map(len, window))
 
-    async def patiently(self, call: Callable[[], Awaitable[T]]) -> T:
+    async def retrying(self, call: Callable[[], Awaitable[T]]) -> T:
         """Repeat a call until the server is available."""
         while True:
             try:
@@ -152,14 +152,14 @@ class Replay:
 
     def _parts(self, step: Step) -> list[Step]:
         size = self._operations_max
-        self.torn += len(step) > size
+        self.split_steps += len(step) > size
         return [step[start : start + size] for start in range(0, len(step), size)]
 
     async def _with_leases(
         self, steps: list[Step], grant: Callable[[Iterable[int]], Awaitable[set[int]]]
     ) -> list[Step]:
         leases = {change.lease for step in steps for change in step} - {0}
-        ended = await self.patiently(lambda: grant(leases))
+        ended = await self.retrying(lambda: grant(leases))
         if not ended:
             return steps
         return [[Change(change.key) if change.lease in ended else change for change in step] for step in steps]
@@ -184,7 +184,7 @@ class Replay:
     async def _write_step(self, step: Step) -> None:
         """If a step is rejected, split it. A single change that is rejected is recorded in `left_out`."""
         try:
-            await self.patiently(lambda: self._commit(step))  # It is safe to write the same values twice.
+            await self.retrying(lambda: self._commit(step))  # It is safe to write the same values twice.
         except NotFound:  # The copy of a lease has expired.
             await asyncio.sleep(RETRY_S)
             await self._write_step((await self._with_leases([step], self._leases.check))[0])
@@ -199,7 +199,7 @@ class Replay:
                 raise
             self.left_out[step[0].key] = error.message
             with suppress(InvalidArgument):  # The destination has rejected the new value, so delete the outdated value.
-                await self.patiently(lambda: self._commit([Change(step[0].key)]))
+                await self.retrying(lambda: self._commit([Change(step[0].key)]))
         else:
             self._accept(step)
 

@@ -131,13 +131,13 @@ class Migration:
         progress, began = self._progress, time.monotonic()
 
         def jump() -> Awaitable[int]:
-            return copy.replay.patiently(lambda: self._jump(source, destination))  # A repetition does no harm.
+            return copy.replay.retrying(lambda: self._jump(source, destination))  # A repetition does no harm.
 
-        progress.describe = lambda: f"copying: {copy.looked_at:,} of {total:,} keys read, {copy.replay.count:,} writes"
+        progress.describe = lambda: f"copying: {copy.keys_read:,} of {total:,} keys read, {copy.replay.count:,} writes"
         first_revision = await jump()
         await copy.copy()
         took_s = max(time.monotonic() - began, 0.001)
-        progress.tell(f"{copy.looked_at:,} keys copied in {took_s:.1f} s, {copy.looked_at / took_s:,.0f} per second")
+        progress.tell(f"{copy.keys_read:,} keys copied in {took_s:.1f} s, {copy.keys_read / took_s:,.0f} per second")
         self._is_copied = True
         if self._is_once:
             is_to_end.set()
@@ -145,7 +145,7 @@ class Migration:
             progress.tell("following; stop all writers to the source, then press Ctrl-C to compare and finish")
         progress.describe = lambda: f"following: {copy.changes:,} changes copied"
         await copy.follow(is_to_end)
-        progress.describe = lambda: f"comparing: {copy.looked_at:,} of {total:,} keys"
+        progress.describe = lambda: f"comparing: {copy.keys_read:,} of {total:,} keys"
         if await revision_of(source) >= first_revision:  # For example, because the source was restored meanwhile.
             await jump()
         found = await copy.compare()
@@ -158,8 +158,10 @@ class Migration:
             )
         for key, reason in copy.replay.left_out.items():
             progress.tell(f"not copied: {shown(key)}: {reason}")
-        if copy.replay.torn:
-            progress.tell(f"{copy.replay.torn:,} transactions of more than {WHOLE_MAX:,} changes were copied in parts")
+        if copy.replay.split_steps:
+            progress.tell(
+                f"{copy.replay.split_steps:,} transactions of more than {WHOLE_MAX:,} changes were copied in parts"
+            )
         return Migrated(
             keys=found.keys,
             hash=found.digest.hexdigest(),
@@ -234,10 +236,10 @@ def is_open(settings: Settings, prefix: bytes) -> bool:
     if not (settings.user or settings.auth_jwt_token or settings.cert):
         return True  # This command has just read them.
     is_tls = is_tls_default(settings)
-    stranger = replace(
+    without_credentials = replace(
         settings, user="", password="", auth_jwt_token="", cert="", key="", insecure_transport=not is_tls
     )
-    with caller_of(stranger) as caller:
+    with caller_of(without_credentials) as caller:
         try:
             caller.call(paths.RANGE, key=prefix or b"\0", count_only=True)
         except OUTAGES:

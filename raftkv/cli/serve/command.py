@@ -171,7 +171,7 @@ class ServeCommand(click.Command):
             return super().parse_args(ctx, args)
         options = {name: one for one in self.get_params(ctx) if isinstance(one, click.Option) for name in one.opts}
         words = gather(args, options, os.environ)
-        notes = etcd_flags.judge(one for one in words.given if isinstance(options[one.name], EtcdOption))
+        notes = etcd_flags.check_flags(one for one in words.given if isinstance(options[one.name], EtcdOption))
         ours = [one for one in words.given if not isinstance(options[one.name], EtcdOption)]
         last = {str(options[one.name].name): one.value for one in ours}
         unset = {key for key, value in last.items() if key in UNSET and re.fullmatch(UNSET[key], value)}

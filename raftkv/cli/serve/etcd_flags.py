@@ -277,7 +277,7 @@ def names_by_reason(*, refused: bool) -> dict[str, list[str]]:
     return found
 
 
-def judge(given: Iterable[Given]) -> list[str]:
+def check_flags(given: Iterable[Given]) -> list[str]:
     """Return the log lines about flags that have no effect, one line for each reason.
 
     Raises:
@@ -286,7 +286,7 @@ def judge(given: Iterable[Given]) -> list[str]:
     """
     told: dict[str, list[str]] = {}
     for one in given:
-        for name, flag, value in _judged(one):
+        for name, flag, value in _expanded(one):
             if _is_met(flag, value, one.called):
                 continue
             if flag.refused:
@@ -300,7 +300,7 @@ def judge(given: Iterable[Given]) -> list[str]:
     ]
 
 
-def _judged(one: Given) -> Iterator[tuple[str, EtcdFlag, str]]:
+def _expanded(one: Given) -> Iterator[tuple[str, EtcdFlag, str]]:
     """Yield the name, the row and the value of a flag, or of each gate in `--feature-gates`."""
     flag = FLAG_BY_NAME[one.name.removeprefix("--")]
     if flag.name != "feature-gates":

@@ -62,7 +62,7 @@ def flags_of(process: Path) -> dict[str, str]:
     return flags | ({VARIABLE: variables[VARIABLE]} if VARIABLE in variables else {})
 
 
-def trouble_of(flags: Mapping[str, str]) -> str:
+def health_error(flags: Mapping[str, str]) -> str:
     """Return why the node with these flags is unhealthy; an empty string if it is healthy."""
     known = {"--listen-client-urls": DEFAULT_CLIENT_URL, **flags}
     secret = _secret_in(flags)
@@ -127,7 +127,7 @@ def main(arguments: list[str]) -> str | None:
     try:
         process = PROCESSES / arguments[0] if arguments else find_node(PROCESSES)
         os.chdir(process / "cwd")
-        return trouble_of(flags_of(process)) or None
+        return health_error(flags_of(process)) or None
     except (ConfigError, OSError, http.client.HTTPException) as error:
         return f"unhealthy: {error}"
 

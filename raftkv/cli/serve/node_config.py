@@ -41,7 +41,7 @@ from raftkv.net.credentials import refuse_key_as_path
 from raftkv.net.tls_config import TlsConfig
 from raftkv.offline.restoring import refuse_start_beside_etcd
 from raftkv.startup import join as joining
-from raftkv.startup.reachable import are_same_places
+from raftkv.startup.reachable import lead_to_same_addresses
 from raftkv.startup.stored_addresses import recall_addresses
 from raftkv.state.machine.skipping import Skips
 
@@ -77,7 +77,8 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
     initial_cluster = _initial_cluster(flags, is_peer_port_free=is_peer_port_free)
     named, advertised = initial_cluster.get(flags["name"], ()), fields["initial_advertise_peer_urls"]
     if named and (
-        (is_peer_port_free and not advertised) or are_same_places(named, advertised or fields["listen_peer_urls"])
+        (is_peer_port_free and not advertised)
+        or lead_to_same_addresses(named, advertised or fields["listen_peer_urls"])
     ):
         fields["initial_advertise_peer_urls"] = named
     quota = flags["quota_backend_bytes"]

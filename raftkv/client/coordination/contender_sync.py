@@ -16,9 +16,9 @@ from typing import Any, Final, Generic, TypeVar
 from raftkv.client.coordination.contender import AsyncContender, Block
 from raftkv.client.coordination.leasing_sync import LeaseLostEvent
 from raftkv.client.coordination.ownership import Ownership
-from raftkv.client.threads.blocks import guarded, if_interrupted
-from raftkv.client.threads.check_monkeypatching import stays_here
-from raftkv.client.threads.forwarding import described_by, forwarded
+from raftkv.client.threads.blocks import if_interrupted, interrupt_safe_exit
+from raftkv.client.threads.check_monkeypatching import refuse_pickling
+from raftkv.client.threads.forwarding import forwarded_property, with_docstring_of
 from raftkv.client.threads.loop_calls import LoopBlocked
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transaction import Condition
@@ -46,15 +46,15 @@ class Contender(Generic[Inner]):
         self._inner = inner
         self.lost = LeaseLostEvent(lambda: inner.ownership)
 
-    key: Final[bytes] = forwarded(AsyncContender.key)
-    fencing_token: Final[int] = forwarded(AsyncContender.fencing_token)
-    fence: Final[Condition] = forwarded(AsyncContender.fence)
+    key: Final[bytes] = forwarded_property(AsyncContender.key)
+    fencing_token: Final[int] = forwarded_property(AsyncContender.fencing_token)
+    fence: Final[Condition] = forwarded_property(AsyncContender.fence)
 
-    @described_by(AsyncContender.require)
+    @with_docstring_of(AsyncContender.require)
     def require(self) -> None:
         self._inner.require()
 
-    def _stand(
+    def _wait_in_queue(
         self,
         standing: Callable[[], Coroutine[Any, Any, T]],
         wait: float | None,
@@ -76,7 +76,7 @@ class Contender(Generic[Inner]):
             return self._runner.run(stand, self._inner.seconds(None) if wait == 0 else wait)
         except BaseException as error:  # Signal handlers can raise any exception.
             if isinstance(error, LoopBlocked) or not isinstance(error, RequestError):
-                self._runner.run_if_open(lambda _: self._inner.settled(tasks[-1], caller))
+                self._runner.run_if_open(lambda _: self._inner.clean_up_after_interrupt(tasks[-1], caller))
             raise
 
     def _guarded_block(self) -> Block:
@@ -85,7 +85,7 @@ class Contender(Generic[Inner]):
         if_interrupted(self, lambda: self._runner.run_if_open(lambda _: self._inner.abandon(block)))
         return block
 
-    @guarded
+    @interrupt_safe_exit
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
@@ -96,7 +96,7 @@ class Contender(Generic[Inner]):
             lambda _: self._inner.end(is_quiet=is_quiet, caller=caller), self._inner.seconds(None)
         )
 
-    __reduce__ = stays_here
+    __reduce__ = refuse_pickling
 
     def __repr__(self) -> str:
         return repr(self._inner)

@@ -117,13 +117,13 @@ class DirectHold:
         self.lease.stop_renewing("it was released")
         self.start_lease()
 
-    def use(self, engine: Engine) -> None:
+    def start_on(self, engine: Engine) -> None:
         if "release" not in self._is_by_thread:
             self._move_to_loop()
 
-    def end_with_client(self) -> Operation[None] | None:
-        return self.lease.end_with_client()
+    def on_client_close(self) -> Operation[None] | None:
+        return self.lease.on_client_close()
 
-    def leave_to_parent(self) -> None:
+    def after_fork_in_child(self) -> None:
         self.is_inherited = True
-        self.lease.leave_to_parent()
+        self.lease.after_fork_in_child()

@@ -24,7 +24,7 @@ from raftkv.client.coordination.leasing import checked_wait, not_in_time
 from raftkv.client.coordination.leasing_sync import in_a_thread
 from raftkv.client.coordination.local_mutex import Caller, this_task
 from raftkv.client.coordination.loop_tasks import EngineProvider
-from raftkv.client.threads.forwarding import described_by, forwarded, on_loop
+from raftkv.client.threads.forwarding import forwarded_property, on_loop, with_docstring_of
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.engine import Engine
 from raftkv.client.values import KeyValue
@@ -42,7 +42,7 @@ class AsyncElection(AsyncContender):
 
     def __init__(
         self,
-        home: EngineProvider,
+        engine_provider: EngineProvider,
         name: Key,
         ttl: Duration,
         *,
@@ -50,8 +50,8 @@ class AsyncElection(AsyncContender):
         on_lost: Callable[[AsyncElection], object] | None = None,
     ) -> None:
         """Arguments are those of `AsyncContender`. The client requests a new lease for every election."""
-        queue = KeyQueue(home, name, timeout=timeout, is_election=True)
-        super().__init__(home, name, ttl, timeout=timeout, lease=None, on_lost=on_lost, queue=queue)
+        queue = KeyQueue(engine_provider, name, timeout=timeout, is_election=True)
+        super().__init__(engine_provider, name, ttl, timeout=timeout, lease=None, on_lost=on_lost, queue=queue)
 
     @property
     def is_leader(self) -> bool:
@@ -80,15 +80,15 @@ class AsyncElection(AsyncContender):
 
     def leads(self, caller: Caller) -> bool:
         """Return whether this thread or task is the leader."""
-        return self.is_leader and self.is_in_hands_of(caller)
+        return self.is_leader and self.is_acquired_by(caller)
 
     async def campaign_for(self, caller: Caller, value: Value, timeout: Duration | None) -> None:
         """`campaign` on behalf of the thread or task `caller`, which must not lead yet."""
         data = to_bytes(value, "value")
         wait, what = checked_wait(timeout), f"not elected in {self.name!r}"
         if wait != 0:
-            await self._stand(data, wait, what, caller=caller)
-        elif not await self._stand(data, self._timeout, what, caller=caller, is_patient=False):
+            await self._wait_in_queue(data, wait, what, caller=caller)
+        elif not await self._wait_in_queue(data, self._timeout, what, caller=caller, may_wait=False):
             raise StillTaken(what, outcome=Outcome.NOT_APPLIED)
 
     async def proclaim(self, value: Value, *, timeout: Duration | None = None) -> None:
@@ -119,7 +119,7 @@ class AsyncElection(AsyncContender):
 
     def observe(self) -> AsyncObservation:
         """Iterate over the current leader, every later leader, and every new value that a leader sets."""
-        return AsyncObservation(self._home, self._queue)
+        return AsyncObservation(self._engine_provider, self._queue)
 
     async def __aenter__(self) -> Self:
         self.enter_block(this_task(), is_owner=False)
@@ -132,8 +132,8 @@ class AsyncElection(AsyncContender):
 class AsyncObservation(AsyncFeed[KeyValue]):
     """Iterates over the keys and values of successive leaders. Create it with `AsyncElection.observe`."""
 
-    def __init__(self, home: EngineProvider, contention: KeyQueue) -> None:
-        self._home = home
+    def __init__(self, engine_provider: EngineProvider, contention: KeyQueue) -> None:
+        self._engine_provider = engine_provider
         self._queue = contention
         self._watch: AsyncWatch | None = None
         self._watched_on: Engine | None = None
@@ -167,7 +167,7 @@ class AsyncObservation(AsyncFeed[KeyValue]):
         try:
             async with limit:
                 while not self._pending:
-                    await self._wait_for_change(is_patient=wait != 0)
+                    await self._wait_for_change(may_wait=wait != 0)
         except TimeoutError:
             is_late = limit.expired()
             if not is_late:
@@ -177,18 +177,18 @@ class AsyncObservation(AsyncFeed[KeyValue]):
             raise not_in_time(_NOTHING_NEW, timeout)
         return self._pending.popleft()
 
-    async def _wait_for_change(self, *, is_patient: bool) -> None:
-        """Wait for changes. Unless `is_patient`, raise DeadlineExceeded if none has arrived."""
+    async def _wait_for_change(self, *, may_wait: bool) -> None:
+        """Wait for changes. Unless `may_wait`, raise DeadlineExceeded if none has arrived."""
         if self._closed:
             raise _closed_error()
         watch = self._watch
-        if watch is None or self._watched_on is not self._home.usable():
-            await self._begin(math.inf if is_patient else None)
+        if watch is None or self._watched_on is not self._engine_provider.current_engine():
+            await self._begin(math.inf if may_wait else None)
             return
         try:
-            batch = await watch.next(timeout=None if is_patient else 0)
+            batch = await watch.next(timeout=None if may_wait else 0)
         except DeadlineExceeded:
-            if is_patient:
+            if may_wait:
                 raise
             raise not_in_time(_NOTHING_NEW, 0) from None
         except Compacted:
@@ -226,7 +226,7 @@ class AsyncObservation(AsyncFeed[KeyValue]):
             return
         self._revision = revision
         self._leader = None if leader is None else leader.key
-        self._watched_on = self._home.usable()
+        self._watched_on = self._engine_provider.current_engine()
         self._watch = self._queue.watch(self._leader, revision=revision + 1)
         if leader is not None:
             self._report(leader)
@@ -263,21 +263,21 @@ class Election(Contender[AsyncElection]):
         told = in_a_thread(on_lost, self)
         super().__init__(runner, AsyncElection(runner, name, ttl, timeout=timeout, on_lost=told))
 
-    is_leader: Final[bool] = forwarded(AsyncElection.is_leader)
+    is_leader: Final[bool] = forwarded_property(AsyncElection.is_leader)
 
-    @described_by(AsyncElection.campaign)
+    @with_docstring_of(AsyncElection.campaign)
     def campaign(self, value: Value, *, timeout: Duration | None = None) -> None:
         caller = threading.current_thread()
         if self._inner.leads(caller):
             self.proclaim(value, timeout=checked_wait(timeout) or None)
             return
-        self._stand(lambda: self._inner.campaign_for(caller, value, timeout), checked_wait(timeout))
+        self._wait_in_queue(lambda: self._inner.campaign_for(caller, value, timeout), checked_wait(timeout))
 
-    @described_by(AsyncElection.proclaim)
+    @with_docstring_of(AsyncElection.proclaim)
     def proclaim(self, value: Value, *, timeout: Duration | None = None) -> None:
         self._runner.run(lambda _: self._inner.proclaim(value, timeout=timeout), self._inner.seconds(timeout))
 
-    @described_by(AsyncElection.resign)
+    @with_docstring_of(AsyncElection.resign)
     def resign(self, *, timeout: Duration | None = None) -> None:
         self._runner.finish(lambda _: self._inner.resign(timeout=timeout), self._inner.seconds(timeout))
 

@@ -20,7 +20,7 @@ from typing import Any, Final, TypeVar
 from raftkv.client import calls
 from raftkv.client.calls import Key, to_bytes
 from raftkv.client.coordination.leasing import AsyncLease
-from raftkv.client.coordination.loop_tasks import EngineProvider, log, repeated
+from raftkv.client.coordination.loop_tasks import EngineProvider, log, perform_with_retries
 from raftkv.client.coordination.signatures import leader_key, sign
 from raftkv.client.operation import LOCK, Kind, Operation
 from raftkv.client.transaction import Condition
@@ -101,7 +101,7 @@ class KeyQueue:
     """A queue in the store, whose contenders are keys that begin with the same name.
 
     Args:
-        home: sends the requests of the client.
+        engine_provider: sends the requests of the client.
         name: prefix of the keys, without the slash at its end.
         timeout: seconds for each call.
         is_election: whether contenders have values. Otherwise, their keys contain signatures.
@@ -112,10 +112,12 @@ class KeyQueue:
     _slots = 1
     """The number of contenders that are owners at the same time."""
 
-    def __init__(self, home: EngineProvider, name: Key, *, timeout: float, is_election: bool = False) -> None:
+    def __init__(
+        self, engine_provider: EngineProvider, name: Key, *, timeout: float, is_election: bool = False
+    ) -> None:
         self.prefix = requests.prefix_of(to_bytes(name, "name"))
         self._is_election = is_election
-        self._home = home
+        self._engine_provider = engine_provider
         self._timeout = timeout
 
     def has_contender(self, item: KeyValue) -> bool:
@@ -166,10 +168,10 @@ class KeyQueue:
 
         `spent_s` is the part of the timeout that an earlier attempt has used.
         """
-        if lease.is_presumed or self._home.usable().has_compound_commands:
+        if lease.is_presumed or self._engine_provider.current_engine().has_compound_commands:
             entry, ttl = await lease.unanswered.send(lambda: self.entering(lease, value), self._timeout - spent_s)
             if lease.confirm(ttl):
-                lease.use(self._home.usable())
+                lease.start_on(self._engine_provider.current_engine())
             if entry is not None:
                 return entry, value
         lease_id = index(lease)
@@ -188,7 +190,9 @@ class KeyQueue:
                     raise OtherMode(self.prefix)
                 stored = found.first.value if self._is_election else value
                 return QueueEntry(key, found.first.create_revision, lease_id, done.revision), stored
-            await repeated(self._home, lambda: calls.txn(requests.if_attached(key, lease_id)), self._timeout)
+            await perform_with_retries(
+                self._engine_provider, lambda: calls.txn(requests.if_attached(key, lease_id)), self._timeout
+            )
 
     async def entered(
         self, entering: asyncio.Future[tuple[QueueEntry, bytes]], lease: AsyncLease, *, timeout: float
@@ -203,7 +207,7 @@ class KeyQueue:
             with contextlib.suppress(RequestError):
                 return entering.result()[0]
         key = requests.key_of(self.prefix, lease.id)
-        item = await repeated(self._home, lambda: calls.get(key), timeout)
+        item = await perform_with_retries(self._engine_provider, lambda: calls.get(key), timeout)
         return None if item is None else QueueEntry(key, item.create_revision, item.lease, item.mod_revision)
 
     async def set_value(self, entry: QueueEntry, lease: AsyncLease, value: bytes, timeout: float) -> None:
@@ -216,7 +220,7 @@ class KeyQueue:
         request = requests.change(entry.key, entry.revision, put, lease=entry.lease)
         # This transaction is not sent again if it might already have been applied, because a repetition could overwrite
         # a later value.
-        done = await self._home.usable().perform(calls.txn(request), timeout)
+        done = await self._engine_provider.current_engine().perform(calls.txn(request), timeout)
         if not done.succeeded:
             raise LeaseLost(f"the key {entry.key!r} is gone: another client might be the owner now")
 
@@ -233,7 +237,7 @@ class KeyQueue:
 
     async def _wait_until_first(self, entry: QueueEntry) -> QueueEntry | None:
         owner = None
-        if self._home.usable().has_batches:  # The server is raftkv.
+        if self._engine_provider.current_engine().has_batches:  # The server is raftkv.
             owner = None if entry.was_full else await self._among_oldest(entry)
             owner = owner or await self._wait_at_node(entry)
         return owner or await self._watch_until_first(entry)
@@ -252,7 +256,9 @@ class KeyQueue:
         request = self._waiting(entry).SerializeToString()
         for _ in range(NODE_WAITS_MAX):
             try:
-                seen = await self._home.usable().watch_pool().wait(WAIT_FOR_TURN, request, WAIT_CALL_S)
+                seen = (
+                    await self._engine_provider.current_engine().watch_pool().wait(WAIT_FOR_TURN, request, WAIT_CALL_S)
+                )
             except CallFailed as failed:
                 if failed.failure.code is Code.RESOURCE_EXHAUSTED:
                     log.info("%r waits with a watch: %s", entry.key, failed.failure.message)
@@ -312,9 +318,9 @@ class KeyQueue:
                 return self.leaving(entry)
             return calls.txn(requests.leave(entry.key, entry.revision, lease=entry.lease))
 
-        done = await repeated(self._home, attempt, timeout)
+        done = await perform_with_retries(self._engine_provider, attempt, timeout)
         if not revokes and not done.succeeded:
-            item = await repeated(self._home, lambda: calls.get(entry.key), timeout)
+            item = await perform_with_retries(self._engine_provider, lambda: calls.get(entry.key), timeout)
             if item is not None and entry.is_copy(item):
                 return await self.leave(replace(entry, revision=item.create_revision), timeout=timeout)
         # An earlier attempt might have deleted the key, although its response was lost.
@@ -322,7 +328,7 @@ class KeyQueue:
 
     def watch(self, key: bytes | None, *, revision: int) -> AsyncWatch:
         """Watch one key, or all keys of this queue."""
-        return watch_from(self._home, revision, key=key, prefix=self.prefix if key is None else None)
+        return watch_from(self._engine_provider, revision, key=key, prefix=self.prefix if key is None else None)
 
     async def _last_before(self, entry: QueueEntry, *, timeout: float = math.inf) -> tuple[int, KeyValue | None]:
         """Return the revision at which the queue was read, and the key directly before the contender's key."""
@@ -368,11 +374,11 @@ class KeyQueue:
                 at = 0
 
     async def _read(self, make: Callable[[], Operation[T]], timeout: float) -> T:
-        """Like `repeated`, but also repeat a read that a busy node refuses. A waiter would otherwise lose its place."""
+        """Like `perform_with_retries`, but also repeat a read that a busy node refuses. A waiter would otherwise lose its place."""
         end = time.monotonic() + timeout
         while True:
             try:
-                return await repeated(self._home, make, end - time.monotonic())
+                return await perform_with_retries(self._engine_provider, make, end - time.monotonic())
             except ResourceExhausted as error:
                 if not error.message.startswith(TOO_MANY_REQUESTS) or end - time.monotonic() <= BUSY_PAUSE_S:
                     raise
@@ -380,9 +386,9 @@ class KeyQueue:
 
 
 def watch_from(
-    home: EngineProvider, revision: int, *, key: bytes | None = None, prefix: bytes | None = None
+    engine_provider: EngineProvider, revision: int, *, key: bytes | None = None, prefix: bytes | None = None
 ) -> AsyncWatch:
     """Watch one key, or all keys with a prefix, from a given revision until the client is closed."""
     request = watch_request(key, None, prefix=prefix, revision=revision, previous=False, only=None)
-    cursor = WatchCursor(request, progress=False, history=home.usable().history)
-    return AsyncWatch(lambda: home.usable().watch_pool(), cursor, WATCH_START_S)
+    cursor = WatchCursor(request, progress=False, history=engine_provider.current_engine().history)
+    return AsyncWatch(lambda: engine_provider.current_engine().watch_pool(), cursor, WATCH_START_S)

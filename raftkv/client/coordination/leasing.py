@@ -19,7 +19,7 @@ from types import TracebackType
 from typing import Any, Final, Self, TypeVar
 
 from raftkv.client.callbacks import for_event_loop
-from raftkv.client.cancelling import take_error
+from raftkv.client.cancelling import mark_error_retrieved
 from raftkv.client.coordination import lease_calls
 from raftkv.client.coordination.lease_validity import RENEWALS_PER_TTL, LeaseValidity, LossEvent, now
 from raftkv.client.coordination.local_mutex import LocalMutex
@@ -30,13 +30,13 @@ from raftkv.client.coordination.loop_tasks import (
     attempt_s,
     end_block,
     log,
-    repeated,
-    to_its_end,
+    perform_with_retries,
+    run_to_completion,
 )
 from raftkv.client.coordination.unanswered import UnansweredWrites
-from raftkv.client.limits import checked_patience, checked_timeout
+from raftkv.client.limits import checked_timeout, checked_wait_limit
 from raftkv.client.operation import Operation
-from raftkv.client.threads.check_monkeypatching import stays_here
+from raftkv.client.threads.check_monkeypatching import refuse_pickling
 from raftkv.client.transport.engine import Engine, closed_error
 from raftkv.durations import DURATION_FORMS, Duration, in_seconds
 from raftkv.errors import (
@@ -68,7 +68,7 @@ class AsyncLost(LossEvent):
 
     async def wait(self, timeout: Duration | None = None) -> bool:
         """Wait until the lease, lock or election has ended. Returns False if it is valid after `timeout` seconds."""
-        seconds = checked_patience(timeout)
+        seconds = checked_wait_limit(timeout)
         validity = self._validity()
         gone = asyncio.Event()
         validity.listen(gone.set)
@@ -94,27 +94,27 @@ class AsyncLease:
 
     def __init__(
         self,
-        home: EngineProvider,
+        engine_provider: EngineProvider,
         ttl: Duration,
         *,
         timeout: float,
         on_lost: Callable[[AsyncLease], object] | None = None,
         renew: bool = True,
-        goes_with_client: bool = False,
+        revoke_on_close: bool = False,
         renewals_per_ttl: int = RENEWALS_PER_TTL,
     ) -> None:
         """Args:
-        home: object that sends the requests of the client.
+        engine_provider: object that sends the requests of the client.
         ttl: requested lifetime in seconds.
         timeout: seconds for each call.
         on_lost: function that is called when the lease is lost.
         renew: if False, the lease expires after its TTL.
-        goes_with_client: if True, the lease is revoked when the client is closed. Locks and elections choose True for a
+        revoke_on_close: if True, the lease is revoked when the client is closed. Locks and elections choose True for a
             lease that nothing else uses.
         renewals_per_ttl: with more renewals, more of the TTL is left when an outage begins.
         """
-        self._home = home
-        self._goes_with_client = goes_with_client
+        self._engine_provider = engine_provider
+        self._revoke_on_close = revoke_on_close
         self._is_client_closed = False
         self._is_elsewhere = False
         """Whether this is a child process after a fork, and the lease belongs to the parent process."""
@@ -132,7 +132,7 @@ class AsyncLease:
         self._keeper: asyncio.Task[None] | asyncio.TimerHandle | None = None
         """The task that renews the lease, or the timer that starts it."""
         self._mutexes: weakref.WeakValueDictionary[bytes, LocalMutex] | None = None
-        self.unanswered = UnansweredWrites(home)
+        self.unanswered = UnansweredWrites(engine_provider)
         """Writes without a response that might still attach a key. `settle` waits until they no longer can."""
         self.only_user: weakref.ref[Any] | None = None
         """If this is set, the renewals end when that object is garbage-collected."""
@@ -208,16 +208,16 @@ class AsyncLease:
     async def _start(self, timeout: float) -> None:
         lease_id = new_lease_id()
         sent_at = now()
-        granting = asyncio.ensure_future(grant(self._home, lease_id, self._ttl, timeout))
-        granting.add_done_callback(take_error)
+        granting = asyncio.ensure_future(grant(self._engine_provider, lease_id, self._ttl, timeout))
+        granting.add_done_callback(mark_error_retrieved)
         try:
             ttl = await shielded(granting)
         except asyncio.CancelledError:
             with contextlib.suppress(Cancelled):  # The client is closed, so the lease expires by itself.
-                self._home.usable().spawn(self._undo(granting, lease_id))
+                self._engine_provider.current_engine().spawn(self._undo(granting, lease_id))
             raise
         self._given = LeaseValidity(lease_id, ttl, sent_at=sent_at)
-        self._home.add(self)
+        self._engine_provider.add(self)
 
     def presume(self) -> None:
         """Choose the ID of a lease that the caller requests together with a key. The caller must add the lease to the
@@ -227,7 +227,7 @@ class AsyncLease:
         self._given = LeaseValidity(new_lease_id(), self._ttl, sent_at=self._presumed_at)
 
     def confirm(self, ttl: int) -> bool:
-        """Record the grant of a presumed lease, unless it was given up. Returns whether `use` can now start renewals."""
+        """Record the grant of a presumed lease, unless it was given up. Returns whether `start_on` can now start renewals."""
         if self._presumed_at is None or self._is_to_be_revoked or self._is_client_closed:
             return False
         self._given, self._presumed_at = LeaseValidity(self.id, ttl, sent_at=self._presumed_at), None
@@ -237,12 +237,12 @@ class AsyncLease:
         """Revoke a lease whose caller was cancelled while it was being granted."""
         with contextlib.suppress(RequestError):
             await granting
-            await repeated(self._home, lambda: lease_calls.revoke(lease_id), self._timeout)
+            await perform_with_retries(self._engine_provider, lambda: lease_calls.revoke(lease_id), self._timeout)
 
     async def keys(self, *, timeout: Duration | None = None) -> tuple[bytes, ...]:
         """Return the keys attached to the lease."""
         seconds = self._timeout if timeout is None else checked_timeout(timeout)
-        return await self._home.usable().perform(lease_calls.keys(self.id), seconds)
+        return await self._engine_provider.current_engine().perform(lease_calls.keys(self.id), seconds)
 
     async def revoke(self, *, timeout: Duration | None = None) -> None:
         """End the lease, and delete its keys. Can be called several times, and does nothing in a forked child.
@@ -255,7 +255,7 @@ class AsyncLease:
         if self._given is None or self._is_elsewhere:
             return
         self.stop_renewing("it was revoked")
-        await to_its_end(self._home, lambda: self._revoke(seconds))
+        await run_to_completion(self._engine_provider, lambda: self._revoke(seconds))
 
     async def release(self) -> None:
         """Revoke the lease at the end of its `with` block, without an error if no server answers in time."""
@@ -284,9 +284,9 @@ class AsyncLease:
         """Revoke the lease in the background. Call this method on the client's event loop."""
         self.stop_renewing(why)
         with contextlib.suppress(Cancelled):  # The client is closed.
-            self.use(self._home.usable())
+            self.start_on(self._engine_provider.current_engine())
 
-    async def while_ours(self, work: Awaitable[T]) -> T:
+    async def run_while_valid(self, work: Awaitable[T]) -> T:
         """Run a coroutine, and cancel it if the lease is lost before the coroutine ends.
 
         Raises:
@@ -314,13 +314,13 @@ class AsyncLease:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await end_block(self._home, self.release)
+        await end_block(self._engine_provider, self.release)
 
     def __await__(self) -> Generator[Any, None, Self]:
         yield from self.start().__await__()
         return self
 
-    __reduce__ = stays_here
+    __reduce__ = refuse_pickling
 
     def __repr__(self) -> str:
         if self._given is None:
@@ -329,7 +329,7 @@ class AsyncLease:
 
     # The client's loop ------------------------------------------------------------------------------------------------
 
-    def use(self, engine: Engine) -> None:
+    def start_on(self, engine: Engine) -> None:
         """Start renewing the lease on `engine`. If its revocation is still pending, revoke it instead."""
         if self._is_to_be_revoked:
             engine.spawn(self._revoke_quietly())
@@ -342,13 +342,13 @@ class AsyncLease:
         if not engine.is_closed:
             self._keeper = engine.spawn(self._keep(engine))
 
-    def end_with_client(self) -> Operation[None] | None:
+    def on_client_close(self) -> Operation[None] | None:
         """End the lease because the client is closed. Returns a request that revokes it; None to let it expire."""
         self._is_client_closed = True
         self.validity.end("the client is closed", is_lost=False)
-        return lease_calls.revoke(self.id) if self._goes_with_client or self._is_to_be_revoked else None
+        return lease_calls.revoke(self.id) if self._revoke_on_close or self._is_to_be_revoked else None
 
-    def leave_to_parent(self) -> None:
+    def after_fork_in_child(self) -> None:
         """In a child process after a fork, stop using the lease, because it belongs to the parent process."""
         self._is_elsewhere, self._presumed_at = True, None
         self.validity.abandon("it belongs to the process that this one was forked from")
@@ -365,10 +365,10 @@ class AsyncLease:
         finally:
             self._keeper = None  # If this reference remained, a finished task would keep its old `Engine` in memory.
         validity.end("", is_lost=True)  # Calls the listeners.
-        self._home.discard(self)
+        self._engine_provider.discard(self)
         if validity.is_lost and self._on_lost is not None:
             self._on_lost(self)
-        elif validity.is_lost and self._renews and not self._goes_with_client:
+        elif validity.is_lost and self._renews and not self._revoke_on_close:
             log.warning("lease %016x is lost, and its keys with it: %s", self.id, validity.why_over)
 
     async def _renew(self, engine: Engine, validity: LeaseValidity) -> None:
@@ -410,20 +410,20 @@ class AsyncLease:
             await self._send_revocation(timeout)
         except (Unavailable, DeadlineExceeded):
             if self._revocable_s() > 0:
-                self._home.usable().spawn(self._revoke_quietly())
+                self._engine_provider.current_engine().spawn(self._revoke_quietly())
             else:
-                self._home.discard(self)
+                self._engine_provider.discard(self)
             raise
 
     async def _send_revocation(self, timeout: float) -> None:
         with contextlib.suppress(NotFound):
             left_s = await self.unanswered.settle(timeout)
-            await repeated(self._home, lambda: lease_calls.revoke(self.id), left_s)
-        self._home.discard(self)
+            await perform_with_retries(self._engine_provider, lambda: lease_calls.revoke(self.id), left_s)
+        self._engine_provider.discard(self)
 
     def _revocable_s(self) -> float:
         """Return for how much longer a failed revocation is repeated."""
-        if self._goes_with_client and not self.is_presumed:
+        if self._revoke_on_close and not self.is_presumed:
             # This never runs out. Leases do not age while the store is down, so the key would block its queue later.
             return LATE_S
         return self.validity.expires_in() + (LATE_S if self.unanswered else 0)
@@ -438,19 +438,23 @@ def new_lease_id() -> int:
     return secrets.randbits(_ID_BITS) or 1
 
 
-async def grant(home: EngineProvider, lease_id: int, ttl: int, timeout: float, *, counts_stops: bool = False) -> int:
+async def grant(
+    engine_provider: EngineProvider, lease_id: int, ttl: int, timeout: float, *, counts_stops: bool = False
+) -> int:
     """Request a lease, with as many attempts as necessary. Returns the granted TTL in seconds.
 
     Raises:
         RequestError: the request was rejected, or no server answered in time.
     """
     try:
-        return await repeated(home, lambda: lease_calls.grant(lease_id, ttl, counts_stops=counts_stops), timeout)
+        return await perform_with_retries(
+            engine_provider, lambda: lease_calls.grant(lease_id, ttl, counts_stops=counts_stops), timeout
+        )
     except FailedPrecondition as error:
         if error.message != LEASE_EXISTS:
             raise
         # An earlier attempt of this call has created the lease, but its response was lost.
-        return await repeated(home, lambda: lease_calls.granted_ttl(lease_id), timeout)
+        return await perform_with_retries(engine_provider, lambda: lease_calls.granted_ttl(lease_id), timeout)
 
 
 def checked_ttl(ttl: Duration) -> int:

@@ -19,11 +19,11 @@ from typing import Any, Final, Self
 from raftkv.client.callbacks import for_thread
 from raftkv.client.coordination.lease_validity import RENEWALS_PER_TTL, LossEvent
 from raftkv.client.coordination.leasing import AsyncLease
-from raftkv.client.limits import checked_patience, checked_timeout
+from raftkv.client.limits import checked_timeout, checked_wait_limit
 from raftkv.client.operation import SIGNALS_S
-from raftkv.client.threads.blocks import guarded, if_interrupted
-from raftkv.client.threads.check_monkeypatching import stays_here
-from raftkv.client.threads.forwarding import described_by, forwarded, on_loop
+from raftkv.client.threads.blocks import if_interrupted, interrupt_safe_exit
+from raftkv.client.threads.check_monkeypatching import refuse_pickling
+from raftkv.client.threads.forwarding import forwarded_property, on_loop, with_docstring_of
 from raftkv.client.threads.runner import Runner
 from raftkv.durations import Duration
 
@@ -36,7 +36,7 @@ class LeaseLostEvent(LossEvent):
 
     def wait(self, timeout: Duration | None = None) -> bool:
         """Wait until the lease, lock or election has ended. Returns False if it is valid after `timeout` seconds."""
-        seconds = checked_patience(timeout)
+        seconds = checked_wait_limit(timeout)
         validity = self._validity()
         gone: SimpleQueue[None] = SimpleQueue()  # An `Event` could block the event loop; see `LoopCall`.
         wake = partial(gone.put, None)
@@ -75,7 +75,7 @@ class Lease:
         timeout: float,
         on_lost: Callable[[Lease], object] | None = None,
         renew: bool = True,
-        goes_with_client: bool = False,
+        revoke_on_close: bool = False,
         renewals_per_ttl: int = RENEWALS_PER_TTL,
     ) -> None:
         """Arguments are those of `AsyncLease`."""
@@ -87,7 +87,7 @@ class Lease:
             timeout=timeout,
             on_lost=told,
             renew=renew,
-            goes_with_client=goes_with_client,
+            revoke_on_close=revoke_on_close,
             renewals_per_ttl=renewals_per_ttl,
         )
         self.lost = LeaseLostEvent(lambda: self._inner.validity)
@@ -106,7 +106,7 @@ class Lease:
         """The lease's ID. Most tools show lease IDs in hexadecimal."""
         return self.inner.id
 
-    ttl: Final[int] = forwarded(AsyncLease.ttl)
+    ttl: Final[int] = forwarded_property(AsyncLease.ttl)
 
     @property
     def inner(self) -> AsyncLease:
@@ -114,22 +114,22 @@ class Lease:
         self._inner.only_user = None
         return self._inner
 
-    @described_by(AsyncLease.remaining)
+    @with_docstring_of(AsyncLease.remaining)
     def remaining(self) -> float:
         return self._inner.remaining()
 
-    @described_by(AsyncLease.require)
+    @with_docstring_of(AsyncLease.require)
     def require(self) -> None:
         self._inner.require()
 
     keys = on_loop(AsyncLease.keys)
 
-    @described_by(AsyncLease.revoke)
+    @with_docstring_of(AsyncLease.revoke)
     def revoke(self, *, timeout: Duration | None = None) -> None:
         seconds = self._timeout if timeout is None else checked_timeout(timeout)
         self._runner.finish(lambda _: self._inner.revoke(timeout=seconds), seconds)
 
-    @described_by(AsyncLease.__index__)
+    @with_docstring_of(AsyncLease.__index__)
     def __index__(self) -> int:
         return self.inner.__index__()
 
@@ -141,13 +141,13 @@ class Lease:
         if not self._inner.validity.is_over:
             self._inner.revoke_soon("its block was interrupted")
 
-    @guarded
+    @interrupt_safe_exit
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._runner.finish_quietly(lambda _: self._inner.release(), self._timeout)
 
-    __reduce__ = stays_here
+    __reduce__ = refuse_pickling
 
     def __repr__(self) -> str:
         return repr(self.inner)

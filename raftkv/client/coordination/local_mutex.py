@@ -44,7 +44,7 @@ def running_task() -> asyncio.Task[Any] | None:
 class MutexUser(Protocol):
     """A lock or an election, which can tell whether `caller` has acquired it and not released it yet."""
 
-    def is_in_hands_of(self, caller: Caller) -> bool: ...
+    def is_acquired_by(self, caller: Caller) -> bool: ...
 
 
 class LocalMutex:

@@ -33,7 +33,7 @@ VALUE_BYTES_MAX: Final = 1000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MemberInfo:
+class ContenderInfo:
     """A holder or a waiter. It has a process and times only if its key stores them, as a *signature* (`signatures.py`).
 
     Attributes:
@@ -64,8 +64,8 @@ class LockInfo:
     name: str
     kind: Literal["lock", "shared", "semaphore", "election"]
     slots: int
-    holders: list[MemberInfo]
-    waiters: list[MemberInfo]
+    holders: list[ContenderInfo]
+    waiters: list[ContenderInfo]
     holding: int
     waiting: int
 
@@ -125,14 +125,14 @@ async def describe(
         members[0] = replace(_member(items[0], leader), value=members[0].value or "")
     # Each contender of a semaphore enters by its own number of slots, so a holder can come after a waiter.
     limits = [readers or (one.slots if one else first_slots) or 1 for one in signatures]
-    held = [place for place, limit in enumerate(limits) if place < limit]
-    waiters = [members[place] for place, limit in enumerate(limits) if place >= limit]
+    held = [position for position, limit in enumerate(limits) if position < limit]
+    waiters = [members[position] for position, limit in enumerate(limits) if position >= limit]
     kind: Literal["lock", "shared", "semaphore"] = "shared" if readers else "semaphore" if first_slots else "lock"
     return LockInfo(
         name=name.decode(errors="backslashreplace"),
         kind="election" if members[0].value is not None else kind,
-        slots=max(limits[place] for place in held),
-        holders=[members[place] for place in held[:members_max]],
+        slots=max(limits[position] for position in held),
+        holders=[members[position] for position in held[:members_max]],
         waiters=waiters[:members_max],
         holding=len(held),
         waiting=count - len(held),
@@ -151,7 +151,7 @@ async def count_members(sender: Requester, name: bytes) -> int:
     return count
 
 
-async def release(sender: Requester, name: bytes, holder: MemberInfo) -> bool:
+async def release(sender: Requester, name: bytes, holder: ContenderInfo) -> bool:
     """Delete the key of a holder. Returns False if it has left already, so that its successor is never affected.
 
     etcd's Go client does not watch its key, only its lease. The lease of a holder without a signature is therefore
@@ -202,9 +202,9 @@ async def _leader(sender: Requester, name: bytes, lease: int) -> Signature | Non
     return None
 
 
-def _member(item: KeyValue, signature: Signature | None) -> MemberInfo:
+def _member(item: KeyValue, signature: Signature | None) -> ContenderInfo:
     value = item.value[:VALUE_BYTES_MAX].decode(errors="backslashreplace")
-    return MemberInfo(
+    return ContenderInfo(
         process=signature.process if signature else None,
         since=signature.since if signature else None,
         duration_s=max(0.0, round(time.time() - signature.since.timestamp(), 3)) if signature else None,

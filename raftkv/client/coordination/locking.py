@@ -23,7 +23,7 @@ from raftkv.client.coordination.leasing_sync import Lease, in_a_thread
 from raftkv.client.coordination.local_mutex import Caller, this_task
 from raftkv.client.coordination.loop_tasks import EngineProvider, attempt_s
 from raftkv.client.coordination.ownership import Ownership
-from raftkv.client.threads.forwarding import described_by, finished, forwarded
+from raftkv.client.threads.forwarding import finished, forwarded_property, with_docstring_of
 from raftkv.client.threads.runner import Runner
 from raftkv.durations import Duration
 from raftkv.errors import ConfigError, Outcome, StillTaken
@@ -38,7 +38,7 @@ class AsyncLock(AsyncContender):
 
     def __init__(
         self,
-        home: EngineProvider,
+        engine_provider: EngineProvider,
         name: Key,
         ttl: Duration,
         *,
@@ -51,7 +51,7 @@ class AsyncLock(AsyncContender):
     ) -> None:
         """Arguments are those of `AsyncContender`, and `wait`: seconds to wait for the lock; None: no limit."""
         super().__init__(
-            home,
+            engine_provider,
             name,
             ttl,
             timeout=timeout,
@@ -75,17 +75,17 @@ class AsyncLock(AsyncContender):
         self, caller: Caller, blocking: bool | None, timeout: Duration | None, spent_s: float = 0.0
     ) -> bool:
         """Wait for the lock on behalf of the thread or task `caller`. See `Lock.acquire`."""
-        if self.is_in_hands_of(caller):
+        if self.is_acquired_by(caller):
             raise RuntimeError(f"the lock {self.name!r} is held already: release it first")
         wait = self.wait_s(blocking, timeout)
         what = f"the lock {self.name!r} was not free"
         if wait == 0:
-            is_ours = await self._stand(b"", self._timeout, NO_ANSWER, caller=caller, is_patient=False)
+            is_ours = await self._wait_in_queue(b"", self._timeout, NO_ANSWER, caller=caller, may_wait=False)
             if not is_ours and blocking is None:
                 raise StillTaken(what, outcome=Outcome.NOT_APPLIED)
             return is_ours
         try:
-            return await self._stand(b"", wait, what, caller=caller, spent_s=spent_s)
+            return await self._wait_in_queue(b"", wait, what, caller=caller, spent_s=spent_s)
         except StillTaken:
             if blocking is None:
                 raise
@@ -122,11 +122,11 @@ class _ThreadsLock(AsyncLock):
     moves there for good.
     """
 
-    _home: Runner
+    _engine_provider: Runner
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
-        self._is_on_loop = self._lends is not None
+        self._is_on_loop = self._borrowed_lease is not None
         self._direct: dict[None, DirectHold] = {}
         """Holds the current use. A thread fills it and then reads `_is_on_loop`. The event loop does the opposite."""
         self._unfinished: DirectHold | None = None
@@ -139,18 +139,18 @@ class _ThreadsLock(AsyncLock):
         direct = self._direct.get(None)
         return ((direct is not None and direct.is_held) or self._is_ours) and not self.ownership.is_over
 
-    def is_in_hands_of(self, caller: Caller) -> bool:
+    def is_acquired_by(self, caller: Caller) -> bool:
         direct = self._direct.get(None)
-        return (direct is not None and direct.caller is caller and direct.is_held) or super().is_in_hands_of(caller)
+        return (direct is not None and direct.caller is caller and direct.is_held) or super().is_acquired_by(caller)
 
     # On the calling thread. False means that the call must continue on the event loop. --------------------------------
 
     @property
     def _can_go_directly(self) -> bool:
-        return self._home.can_wait and self._home.has_compound_commands and not self._is_on_loop
+        return self._engine_provider.can_wait and self._engine_provider.has_compound_commands and not self._is_on_loop
 
     def acquire_directly(self, caller: Caller, wait: float | None, block: Block | None) -> bool:
-        runner = self._home
+        runner = self._engine_provider
         if wait == 0 or not self._can_go_directly:
             return False
         direct = DirectHold(runner, self._queue, self._make_lease(), caller, self._move_to_loop)
@@ -229,9 +229,9 @@ class _ThreadsLock(AsyncLock):
             return direct.entered()
         return super()._enter(lease, value)
 
-    async def settled(self, standing: asyncio.Task[Any] | None, caller: Caller) -> None:
+    async def clean_up_after_interrupt(self, standing: asyncio.Task[Any] | None, caller: Caller) -> None:
         self._move_to_loop()
-        await super().settled(standing, caller)
+        await super().clean_up_after_interrupt(standing, caller)
         if self._continue(caller) is not None:
             self._unfinished = None
             await self._give_up()
@@ -280,7 +280,7 @@ class Lock(Contender[_ThreadsLock]):
         )
         super().__init__(runner, inner)
 
-    is_held: Final[bool] = forwarded(AsyncLock.is_held)
+    is_held: Final[bool] = forwarded_property(AsyncLock.is_held)
 
     def acquire(self, blocking: bool | None = None, timeout: Duration | None = None) -> bool:
         """Wait until this thread, or with asyncio this task, holds the lock.
@@ -307,7 +307,7 @@ class Lock(Contender[_ThreadsLock]):
 
     def _acquire(self, blocking: bool | None, timeout: Duration | None, block: Block | None) -> bool:
         caller = threading.current_thread()
-        if self._inner.is_in_hands_of(caller):
+        if self._inner.is_acquired_by(caller):
             raise RuntimeError(f"the lock {self.name!r} is held already: release it first")
 
         async def acquire() -> bool:
@@ -317,9 +317,9 @@ class Lock(Contender[_ThreadsLock]):
             return is_held
 
         wait = self._inner.wait_s(blocking, timeout)
-        return self._stand(acquire, wait, lambda: self._inner.acquire_directly(caller, wait, block))
+        return self._wait_in_queue(acquire, wait, lambda: self._inner.acquire_directly(caller, wait, block))
 
-    @described_by(AsyncLock.release)
+    @with_docstring_of(AsyncLock.release)
     def release(self, *, timeout: Duration | None = None) -> None:
         seconds = self._inner.seconds(timeout)
         if not self._inner.release_directly(seconds):

@@ -39,15 +39,15 @@ background.
 
 
 class LoopTask(Protocol):
-    """A background task of a client. `use` starts it on each new event loop of an asyncio client.
+    """A background task of a client. `start_on` starts it on each new event loop of an asyncio client.
 
     `on_client_close` can return a last request to send. A forked child calls `after_fork_in_child`, and runs the task
     too if that returns True.
     """
 
-    def use(self, engine: Engine) -> None: ...
-    def end_with_client(self) -> Operation[None] | None: ...
-    def leave_to_parent(self) -> bool | None: ...
+    def start_on(self, engine: Engine) -> None: ...
+    def on_client_close(self) -> Operation[None] | None: ...
+    def after_fork_in_child(self) -> bool | None: ...
 
 
 class EngineProvider(Protocol):
@@ -59,7 +59,7 @@ class EngineProvider(Protocol):
     namespace: bytes
     """The prefix of the client's keys; empty without a namespace."""
 
-    def usable(self) -> Engine: ...
+    def current_engine(self) -> Engine: ...
     def add(self, user: LoopTask) -> None: ...
     def discard(self, user: LoopTask) -> None: ...
 
@@ -78,11 +78,11 @@ class Dispatchers(WeakValueDictionary[bytes, Any]):
             await asyncio.gather(*(one.close() for one in list(self.values())))
 
 
-class AsyncHome:
+class AsyncEngineProvider:
     """The engine and the background tasks of an `AsyncClient`."""
 
-    def __init__(self, usable: Callable[[], Engine], namespace: bytes = b"") -> None:
-        self.usable = usable
+    def __init__(self, current_engine: Callable[[], Engine], namespace: bytes = b"") -> None:
+        self.current_engine = current_engine
         self.namespace = namespace
         self.dispatchers: Final = Dispatchers()
         self.loop: asyncio.AbstractEventLoop | None = None
@@ -91,7 +91,7 @@ class AsyncHome:
     def add(self, user: LoopTask) -> None:
         """Run a task on the client's event loop, and again on each later one."""
         self._users.add(user)
-        user.use(self.usable())
+        user.start_on(self.current_engine())
 
     def discard(self, user: LoopTask) -> None:
         """Remove a task, so that the client does not restart the task on another event loop."""
@@ -101,34 +101,34 @@ class AsyncHome:
         """Restart all tasks on the event loop that the client uses now."""
         self.loop = asyncio.get_running_loop()
         for user in list(self._users):
-            user.use(engine)
+            user.start_on(engine)
 
     def close(self) -> list[Operation[None]]:
         """End all tasks. Returns their last requests for `Engine.close`, for example to revoke leases."""
-        return [last for user in list(self._users) if (last := user.end_with_client()) is not None]
+        return [last for user in list(self._users) if (last := user.on_client_close()) is not None]
 
 
 class Cleanup:
     """A `LoopTask` that runs a coroutine until it has ended once, if necessary on several event loops."""
 
-    def __init__(self, home: EngineProvider, work: Callable[[], Coroutine[Any, Any, object]]) -> None:
-        self._home = home
+    def __init__(self, engine_provider: EngineProvider, work: Callable[[], Coroutine[Any, Any, object]]) -> None:
+        self._engine_provider = engine_provider
         self._work = work
 
-    def use(self, engine: Engine) -> None:
+    def start_on(self, engine: Engine) -> None:
         engine.spawn(self._run(engine))
 
     async def _run(self, engine: Engine) -> None:
         with suppress(RequestError):  # The caller has received the error of the first attempt.
             await self._work()
         if not engine.is_closed:
-            self._home.discard(self)
+            self._engine_provider.discard(self)
 
-    def end_with_client(self) -> None: ...
-    def leave_to_parent(self) -> None: ...
+    def on_client_close(self) -> None: ...
+    def after_fork_in_child(self) -> None: ...
 
 
-async def end_block(home: EngineProvider, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+async def end_block(engine_provider: EngineProvider, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
     """Run the end of an `async with` block; compare `Runner.finish`.
 
     The garbage collector closes an abandoned coroutine on any thread, and outside any task. `work` then runs in the
@@ -137,9 +137,9 @@ async def end_block(home: EngineProvider, work: Callable[[], Coroutine[Any, Any,
 
     def begin() -> None:
         with suppress(Cancelled):  # The client is closed.
-            home.usable().spawn(work())
+            engine_provider.current_engine().spawn(work())
 
-    task, loop = running_task(), home.loop if isinstance(home, AsyncHome) else None
+    task, loop = running_task(), engine_provider.loop if isinstance(engine_provider, AsyncEngineProvider) else None
     if task is not None and (loop is None or loop.is_closed() or loop is task.get_loop()):
         await work()
     elif loop is not None:
@@ -147,8 +147,8 @@ async def end_block(home: EngineProvider, work: Callable[[], Coroutine[Any, Any,
             loop.call_soon_threadsafe(begin)
 
 
-async def repeated(
-    home: EngineProvider, make: Callable[[], Operation[T]], timeout: float, *, logger: logging.Logger = log
+async def perform_with_retries(
+    engine_provider: EngineProvider, make: Callable[[], Operation[T]], timeout: float, *, logger: logging.Logger = log
 ) -> T:
     """Send a repeatable operation, if necessary several times, for up to `timeout` seconds. If that is infinite, the
     first failure is a warning of `logger`.
@@ -162,7 +162,7 @@ async def repeated(
     while True:
         left = end - time.monotonic()
         try:
-            return await home.usable().perform(make(), attempt_s(left))
+            return await engine_provider.current_engine().perform(make(), attempt_s(left))
         except (Unavailable, DeadlineExceeded) as error:
             if error.outcome is Outcome.UNKNOWN:
                 doubt = error.message
@@ -184,15 +184,15 @@ def attempt_s(left_s: float) -> float:
     return max(0.001, min(left_s, max(ATTEMPT_MIN_S, left_s / 2), ATTEMPT_MAX_S))
 
 
-async def to_its_end(
-    home: EngineProvider, work: Callable[[], Coroutine[Any, Any, T]], *, patience_s: float = math.inf
+async def run_to_completion(
+    engine_provider: EngineProvider, work: Callable[[], Coroutine[Any, Any, T]], *, wait_max_s: float = math.inf
 ) -> T | None:
     """Run a cleanup coroutine to its end, even if the caller is cancelled, and return its result.
 
     Args:
-        home: runs the coroutine on the client's event loop.
+        engine_provider: runs the coroutine on the client's event loop.
         work: function that creates the coroutine.
-        patience_s: maximum seconds to wait, before the function returns None and the cleanup continues in the
+        wait_max_s: maximum seconds to wait, before the function returns None and the cleanup continues in the
             background.
 
     Raises:
@@ -211,21 +211,21 @@ async def to_its_end(
         finally:
             result.cancel()
 
-    home.usable().spawn(run())
-    await outwait(result, patience_s)
+    engine_provider.current_engine().spawn(run())
+    await wait_despite_cancellation(result, wait_max_s)
     if result.cancelled():
         raise closed_error()
     return result.result() if result.done() else None
 
 
-async def outwait(task: asyncio.Future[Any], patience_s: float = math.inf) -> None:
-    """Wait for a task without cancelling it, at most `patience_s` seconds.
+async def wait_despite_cancellation(task: asyncio.Future[Any], wait_max_s: float = math.inf) -> None:
+    """Wait for a task without cancelling it, at most `wait_max_s` seconds.
 
     A cancelled caller still waits up to `CLEANUP_S`, so that its locks are released before the program exits. Further
     cancellations do not end the wait, because anyio repeats them at every `await` in a cancelled scope.
     """
     loop = asyncio.get_running_loop()
-    end = loop.time() + patience_s
+    end = loop.time() + wait_max_s
     cancelled: asyncio.CancelledError | None = None
     while not task.done() and (left_s := end - loop.time()) > 0:
         try:

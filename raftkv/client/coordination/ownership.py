@@ -36,7 +36,7 @@ class Ownership:
 
     def __init__(
         self,
-        home: EngineProvider,
+        engine_provider: EngineProvider,
         queue: KeyQueue,
         entry: QueueEntry,
         lease: LeaseValidity,
@@ -44,7 +44,7 @@ class Ownership:
         on_lost: Callable[[], object],
     ) -> None:
         self.entry = entry
-        self._home = home
+        self._engine_provider = engine_provider
         self._queue = queue
         self._lease = lease
         self._on_lost = on_lost
@@ -79,7 +79,7 @@ class Ownership:
 
     def begin(self) -> None:
         """Start the ownership. Call this method on the client's event loop."""
-        self._home.add(self)
+        self._engine_provider.add(self)
         self._lease.listen(self._lease_ended)
 
     def end(self, why: str) -> None:
@@ -97,7 +97,7 @@ class Ownership:
 
     def _stop(self) -> None:
         self._lease.ignore(self._lease_ended)
-        self._home.discard(self)
+        self._engine_provider.discard(self)
         if self._watching is not None:
             self._watching.cancel()
 
@@ -115,7 +115,7 @@ class Ownership:
 
     # The client's loop ------------------------------------------------------------------------------------------------
 
-    def use(self, engine: Engine) -> None:
+    def start_on(self, engine: Engine) -> None:
         """Start a task on `engine` that watches for the deletion of the key."""
         delay_s = self._watch_at - time.monotonic()
         self._watching = asyncio.get_running_loop().call_later(delay_s, self._begin_watch, engine)
@@ -127,11 +127,11 @@ class Ownership:
             if (signing := self._queue.signing(self.entry, time.time() - held_s)) is not None:
                 engine.spawn(_sign(engine, signing))
 
-    def end_with_client(self) -> Operation[None] | None:
+    def on_client_close(self) -> Operation[None] | None:
         """Do nothing when the client is closed, because a lock or election ends together with its lease."""
         return None
 
-    def leave_to_parent(self) -> None:
+    def after_fork_in_child(self) -> None:
         """Do nothing after a fork, because a lock or election ends together with its lease."""
 
     async def _watch(self, engine: Engine) -> None:

@@ -85,11 +85,15 @@ class ReaderQueue(KeyQueue):
         return _writers((one for one in contenders if one.create_revision < entry.revision), revision)
 
 
-def queue_of_lock(home: EngineProvider, name: Key, shared: object, *, timeout: float) -> KeyQueue:
+def queue_of_lock(engine_provider: EngineProvider, name: Key, shared: object, *, timeout: float) -> KeyQueue:
     """Return the queue for the arguments of `lock`. Raises ConfigError unless `shared` is True or False."""
     if not isinstance(shared, bool):
         raise ConfigError(f"shared is {shared!r}; allowed: True or False")
-    return ReaderQueue(home, name, timeout=timeout) if shared else KeyQueue(home, name, timeout=timeout)
+    return (
+        ReaderQueue(engine_provider, name, timeout=timeout)
+        if shared
+        else KeyQueue(engine_provider, name, timeout=timeout)
+    )
 
 
 def _writers(contenders: Iterable[KeyValue], seen_at: int) -> list[QueueEntry]:

@@ -18,10 +18,10 @@ from raftkv.client import calls
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.coordination.key_queue import watch_from
 from raftkv.client.coordination.leasing import REPORTED_GONE, AsyncLease, checked_ttl
-from raftkv.client.coordination.loop_tasks import PAUSE_S, EngineProvider, end_block, log, repeated
+from raftkv.client.coordination.loop_tasks import PAUSE_S, EngineProvider, end_block, log, perform_with_retries
 from raftkv.client.limits import checked_timeout, timeout_until
-from raftkv.client.threads.blocks import guarded, if_interrupted
-from raftkv.client.threads.forwarding import described_by
+from raftkv.client.threads.blocks import if_interrupted, interrupt_safe_exit
+from raftkv.client.threads.forwarding import with_docstring_of
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transaction import OPERATIONS, Condition, KeyReference, TxnBuilder
 from raftkv.client.transport.engine import Engine
@@ -36,14 +36,14 @@ REJECTED_S: Final = 1.0
 class Presence:
     """The background task (`loop_tasks.LoopTask`) that keeps the key of one `with` block present."""
 
-    def __init__(self, home: EngineProvider, key: Key, value: Value, ttl: Duration, timeout: float) -> None:
+    def __init__(self, engine_provider: EngineProvider, key: Key, value: Value, ttl: Duration, timeout: float) -> None:
         self.timeout = timeout
-        self._home = home
+        self._engine_provider = engine_provider
         self._key = to_bytes(key)
         self._value = to_bytes(value, "value")
         self._is_outdated = False
         """Whether the key might still have the value from before the last `update`."""
-        self._new_lease = partial(AsyncLease, home, checked_ttl(ttl), timeout=timeout, goes_with_client=True)
+        self._new_lease = partial(AsyncLease, engine_provider, checked_ttl(ttl), timeout=timeout, revoke_on_close=True)
         self._lease = self._new_lease()
         self._own_leases: set[int] = set()
         """The leases to which the key might be attached. After an outage, the store still has the lost one."""
@@ -62,7 +62,7 @@ class Presence:
         try:
             while not await self._put_on_new_lease(end):
                 self._lease.validity.end(REPORTED_GONE, is_lost=True)
-            self._home.add(self)
+            self._engine_provider.add(self)
         except BaseException as error:
             if isinstance(error, PermissionDenied):
                 self._report_refusal(error)
@@ -75,8 +75,10 @@ class Presence:
         await lease.start(timeout_until(end))
         self._own_leases = {lease.id}
         try:
-            await repeated(
-                self._home, partial(calls.put, self._key, self._value, lease=lease.id), end - time.monotonic()
+            await perform_with_retries(
+                self._engine_provider,
+                partial(calls.put, self._key, self._value, lease=lease.id),
+                end - time.monotonic(),
             )
         except NotFound:
             return False
@@ -93,7 +95,7 @@ class Presence:
     async def _put_if(self, condition: Condition, lease_id: int, timeout: float) -> None:
         value = self._value
         txn = TxnBuilder().when(condition).then(OPERATIONS.put(self._key, value, lease=lease_id))
-        if await repeated(self._home, lambda: calls.txn(txn.request), timeout):
+        if await perform_with_retries(self._engine_provider, lambda: calls.txn(txn.request), timeout):
             self._is_outdated = value is not self._value
 
     async def stop(self) -> None:
@@ -108,18 +110,18 @@ class Presence:
             self._lease.revoke_soon("its registration has ended")
 
     def _end_task(self) -> None:
-        self._home.discard(self)
+        self._engine_provider.discard(self)
         if self._task is not None:
             self._task.cancel()
             self._task = None
 
-    def use(self, engine: Engine) -> None:
+    def start_on(self, engine: Engine) -> None:
         self._task = engine.spawn(self._run(engine))
 
-    def end_with_client(self) -> None:
+    def on_client_close(self) -> None:
         """Do nothing, because the key ends with its lease."""
 
-    def leave_to_parent(self) -> None:
+    def after_fork_in_child(self) -> None:
         self._task = None
 
     async def _run(self, engine: Engine) -> None:
@@ -127,7 +129,7 @@ class Presence:
             lease = self._lease
             try:
                 await lease.start()
-                await lease.while_ours(self._keep(lease.id))
+                await lease.run_while_valid(self._keep(lease.id))
             except (LeaseLost, NotFound):
                 self._report("its lease has expired or was revoked")
                 lease.validity.end(REPORTED_GONE, is_lost=True)
@@ -145,7 +147,7 @@ class Presence:
     async def _keep(self, lease_id: int) -> None:
         """Put the key again if that is necessary, and wait for its next change."""
         request = rpc_pb2.RangeRequest(key=self._key)
-        found = await repeated(self._home, lambda: calls.range_page(request), self.timeout)
+        found = await perform_with_retries(self._engine_provider, lambda: calls.range_page(request), self.timeout)
         item = found.first
         is_unchanged = KeyReference(self._key).mod_revision == (0 if item is None else item.mod_revision)
         if item is not None and item.lease == lease_id:
@@ -165,7 +167,7 @@ class Presence:
             self._own_leases.add(lease_id)
             await self._put_if(is_unchanged, lease_id, self.timeout)
             return
-        async with watch_from(self._home, found.revision + 1, key=self._key) as events:
+        async with watch_from(self._engine_provider, found.revision + 1, key=self._key) as events:
             await events.next()
 
     def _report(self, last_error: str) -> None:
@@ -182,8 +184,8 @@ class Presence:
 class AsyncRegistration:
     """A key that is present while a block runs. Create it with `AsyncClient.register`."""
 
-    def __init__(self, home: EngineProvider, presence: Presence) -> None:
-        self._home = home
+    def __init__(self, engine_provider: EngineProvider, presence: Presence) -> None:
+        self._engine_provider = engine_provider
         self._presence = presence
 
     async def update(self, value: Value, *, timeout: Duration | None = None) -> None:
@@ -201,7 +203,7 @@ class AsyncRegistration:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await end_block(self._home, self._presence.stop)
+        await end_block(self._engine_provider, self._presence.stop)
 
 
 class Registration:
@@ -214,7 +216,7 @@ class Registration:
         self._runner = runner
         self._presence = presence
 
-    @described_by(AsyncRegistration.update)
+    @with_docstring_of(AsyncRegistration.update)
     def update(self, value: Value, *, timeout: Duration | None = None) -> None:
         presence = self._presence
         self._runner.run(lambda _: presence.update(value, timeout), presence.timeout if timeout is None else timeout)
@@ -226,6 +228,6 @@ class Registration:
         runner.run(lambda _: presence.start(), presence.timeout)
         return self
 
-    @guarded
+    @interrupt_safe_exit
     def __exit__(self, *_: object) -> None:
         self._runner.finish_quietly(lambda _: self._presence.stop(), self._presence.timeout)

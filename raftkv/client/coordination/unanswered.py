@@ -13,7 +13,7 @@ from copy import copy
 from functools import partial
 from typing import Any, TypeVar
 
-from raftkv.client.coordination.loop_tasks import EngineProvider, repeated
+from raftkv.client.coordination.loop_tasks import EngineProvider, perform_with_retries
 from raftkv.client.operation import Operation
 from raftkv.errors import Cancelled, DeadlineExceeded, Outcome, RequestError, Unavailable
 
@@ -23,15 +23,15 @@ T = TypeVar("T")
 class UnansweredWrites:
     """The writes with an unknown outcome that might still attach a key to one lease."""
 
-    def __init__(self, home: EngineProvider) -> None:
-        self._home = home
+    def __init__(self, engine_provider: EngineProvider) -> None:
+        self._engine_provider = engine_provider
         self._writes: set[Operation[Any]] = set()
 
     def __bool__(self) -> bool:
         return bool(self._writes)
 
     async def send(self, make: Callable[[], Operation[T]], timeout: float) -> T:
-        """Like `repeated`, but record the attempts that got no response."""
+        """Like `perform_with_retries`, but record the attempts that got no response."""
         attempts: list[Operation[T]] = []
 
         def attempt() -> Operation[T]:
@@ -39,7 +39,7 @@ class UnansweredWrites:
             return attempts[-1]
 
         try:
-            result = await repeated(self._home, attempt, timeout)
+            result = await perform_with_retries(self._engine_provider, attempt, timeout)
         except RequestError as error:
             if error.outcome is Outcome.NOT_APPLIED:
                 del attempts[-1:]
@@ -63,7 +63,7 @@ class UnansweredWrites:
         end = time.monotonic() + timeout
         for write in list(self._writes):
             try:
-                await repeated(self._home, partial(copy, write), end - time.monotonic())
+                await perform_with_retries(self._engine_provider, partial(copy, write), end - time.monotonic())
             except RequestError as error:  # Usually the session rejects the number, which settles the write, too.
                 if isinstance(error, Unavailable | DeadlineExceeded | Cancelled):
                     raise

@@ -29,7 +29,7 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from raftkv.client.scheduling.attempts import log
-from raftkv.client.scheduling.claims import Bid, Claim, QueueRequests, Ticket
+from raftkv.client.scheduling.claims import Bid, Claim, LivenessToken, QueueRequests
 from raftkv.client.scheduling.finisher import Finisher
 from raftkv.client.scheduling.held_jobs import HeldJobs, is_recent
 from raftkv.client.scheduling.job_orders import JobOrders, Order
@@ -48,7 +48,7 @@ CONFIRMED_MAX: Final = 16
 """Number of claims that one read confirms. Few workers begin more jobs within `worker.TRUST_S`."""
 
 
-class Patience(Enum):
+class WaitMode(Enum):
     """How long a call waits for a job, within its timeout."""
 
     FULL = auto()
@@ -63,16 +63,16 @@ class _Call:
     """A call that waits for a job.
 
     Attributes:
-        ticket: see `LivenessToken`. None for a call that takes no job, and ends when one is free.
-        is_loop: whether the call is a step of `for job in queue`, which `stop` ends.
+        liveness_token: see `LivenessToken`. None for a call that takes no job, and ends when one is free.
+        is_for_statement: whether the call is a step of `for job in queue`, which `stop` ends.
         is_overdue: whether the call ends as soon as the claims in flight are answered.
     """
 
     worker: Worker
-    ticket: Ticket | None
+    liveness_token: LivenessToken | None
     result: asyncio.Future[Claim | None]
-    is_loop: bool
-    patience: Patience
+    is_for_statement: bool
+    wait_mode: WaitMode
     is_overdue: bool = False
 
 
@@ -82,7 +82,7 @@ class Dispatcher:
     def __init__(self, sender: Sender, store: JobStore) -> None:
         self.finisher = Finisher(sender, store)
         self._requests = QueueRequests(sender, store)
-        self._home = sender.home
+        self._engine_provider = sender.engine_provider
         self._timeout = sender.timeout
         self._access = sender.access
         self._all = sender.dispatchers
@@ -103,31 +103,39 @@ class Dispatcher:
         self._is_ordering = False
 
     async def take(
-        self, worker: Worker, ticket: Ticket, timeout: float | None, *, is_loop: bool, patience: Patience
+        self,
+        worker: Worker,
+        liveness_token: LivenessToken,
+        timeout: float | None,
+        *,
+        is_for_statement: bool,
+        wait_mode: WaitMode,
     ) -> Claim | None:
         """Wait for a job, and begin it. Returns None after the timeout, or if the worker's loop was stopped."""
         self._loop = loop = asyncio.get_running_loop()
-        if is_loop and worker.is_stopped:
+        if is_for_statement and worker.is_stopped:
             return None
         if self._all.is_closed:
             raise closed_error()
         began = loop.time()
         try:
-            claim = await self._begin_claimed(worker, ticket, timeout, is_loop=is_loop)
+            claim = await self._begin_claimed(worker, liveness_token, timeout, is_for_statement=is_for_statement)
         except TimeoutError:
             return None
-        if claim is not None or (is_loop and worker.is_stopped):
+        if claim is not None or (is_for_statement and worker.is_stopped):
             return claim
         end = None if timeout is None else began + timeout
-        return await self._result_of(_Call(worker, ticket, loop.create_future(), is_loop, patience), end)
+        return await self._result_of(
+            _Call(worker, liveness_token, loop.create_future(), is_for_statement, wait_mode), end
+        )
 
-    async def until_free(self, worker: Worker, *, is_loop: bool) -> None:
+    async def until_free(self, worker: Worker, *, is_for_statement: bool) -> None:
         """Wait until a job is free, without claiming it. Meanwhile, do all else that a waiting worker does."""
         if self._all.is_closed:
             raise closed_error()
         if not worker.ready:
             loop = asyncio.get_running_loop()
-            await self._result_of(_Call(worker, None, loop.create_future(), is_loop, Patience.FULL), None)
+            await self._result_of(_Call(worker, None, loop.create_future(), is_for_statement, WaitMode.FULL), None)
 
     def expects_job(self, worker: Worker) -> bool:
         """Return whether the last response has shown a job for this worker."""
@@ -146,8 +154,8 @@ class Dispatcher:
         checking = None
         try:
             self._start_serving()
-            if call.patience is not Patience.FULL:
-                checking = self._home.usable().spawn(self._dismiss_if_empty(call))
+            if call.wait_mode is not WaitMode.FULL:
+                checking = self._engine_provider.current_engine().spawn(self._dismiss_if_empty(call))
             return await call.result
         except asyncio.CancelledError:
             result = call.result
@@ -166,14 +174,14 @@ class Dispatcher:
             del call  # The exception of its future refers to this frame, and would keep the worker alive.
 
     async def _begin_claimed(
-        self, worker: Worker, ticket: Ticket, timeout: float | None, *, is_loop: bool
+        self, worker: Worker, liveness_token: LivenessToken, timeout: float | None, *, is_for_statement: bool
     ) -> Claim | None:
         """Begin a job that was claimed in advance, and has not been deleted since. Returns None if there is none.
 
         Raises:
             TimeoutError: the store has not answered in time.
         """
-        claim = worker.begin_next(ticket)
+        claim = worker.begin_next(liveness_token)
         if claim is not None or not worker.ready:
             return claim
         async with asyncio.timeout(None if timeout is None else max(timeout, TICK_S)):
@@ -183,9 +191,9 @@ class Dispatcher:
                         await self._requests.confirm(first)
                 if self._all.is_closed:
                     raise closed_error()
-                if is_loop and worker.is_stopped:
+                if is_for_statement and worker.is_stopped:
                     return None
-                claim = worker.begin_next(ticket)
+                claim = worker.begin_next(liveness_token)
         return claim
 
     async def finish_and_claim(self, claim: Claim, worker: Worker, sender: Sender, timeout: float) -> bool:
@@ -233,7 +241,7 @@ class Dispatcher:
 
     def _dismiss_stopped(self) -> None:
         for call in list(self._calls):
-            if call.is_loop and call.worker.is_stopped:
+            if call.is_for_statement and call.worker.is_stopped:
                 self._dismiss(call)
 
     async def _dismiss_if_empty(self, call: _Call) -> None:
@@ -251,7 +259,7 @@ class Dispatcher:
         """Pause, because the client may not begin the next job yet. Calls with `WaitMode.NONE` end instead."""
         self._deliver()
         for call in self._waiting():
-            if call.patience is Patience.NONE:
+            if call.wait_mode is WaitMode.NONE:
                 self._dismiss(call)
         await asyncio.sleep(TICK_S)
 
@@ -274,16 +282,16 @@ class Dispatcher:
 
     def _report_free(self) -> None:
         for call in self._waiting():
-            if call.ticket is None:
+            if call.liveness_token is None:
                 call.result.set_result(None)
 
     def _deliver(self) -> None:
         for call in self._waiting():
-            if call.ticket is None:
+            if call.liveness_token is None:
                 if call.worker.ready:
                     call.result.set_result(None)
                 continue
-            claim = call.worker.begin_next(call.ticket, has_waited=True)
+            claim = call.worker.begin_next(call.liveness_token, has_waited=True)
             if claim is not None or (call.is_overdue and not self._is_claiming_for(call.worker)):
                 call.result.set_result(claim)
 
@@ -291,7 +299,7 @@ class Dispatcher:
 
     def _start_serving(self) -> None:
         if self._serving is None or self._serving.get_loop().is_closed():
-            self._serving = self._home.usable().spawn(self._serve())
+            self._serving = self._engine_provider.current_engine().spawn(self._serve())
             self._serving.add_done_callback(self._served)
 
     def _served(self, task: asyncio.Task[None]) -> None:
@@ -338,7 +346,7 @@ class Dispatcher:
         search, orders = self._search, self._orders
         if not await orders.ask():
             if search.has_claims:  # A lost lease reveals an outage; see `attempts.REPORT_S`.
-                await _renew_leases(call.worker for call in self._waiting() if call.is_loop)
+                await _renew_leases(call.worker for call in self._waiting() if call.is_for_statement)
             if await search.wait(len(self._seats())):
                 await self._prepare_bids()
         elif orders.is_held_up:  # The store leaves the oldest free job to the client's search.

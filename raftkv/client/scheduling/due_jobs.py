@@ -63,7 +63,7 @@ class DueJobs:
         sizes = await self._move_page(due, DUE_PAGE)
         if is_full and _are_small(sizes) and (self._going_on is None or self._going_on.done()):
             self.pauses_until = time.monotonic() + RIVAL_S
-            self._going_on = self._requests.home.usable().spawn(self._go_on())
+            self._going_on = self._requests.engine_provider.current_engine().spawn(self._go_on())
         return len(sizes) == len(due)
 
     async def _go_on(self) -> None:

@@ -42,7 +42,7 @@ from raftkv.client.cancelling import is_cancelled
 from raftkv.client.closing import AsyncClosing, Closing
 from raftkv.client.coordination.leasing import AsyncLease, AsyncLost, checked_ttl
 from raftkv.client.coordination.leasing_sync import Lease, LeaseLostEvent
-from raftkv.client.coordination.loop_tasks import repeated
+from raftkv.client.coordination.loop_tasks import perform_with_retries
 from raftkv.client.scheduling import registry
 from raftkv.client.scheduling.attempts import (
     ATTEMPTS_MAX,
@@ -64,10 +64,10 @@ from raftkv.client.scheduling.running import (
     check_result,
     ending_forked_children,
 )
-from raftkv.client.sending import BlockingSender, SendingClient, take_error
+from raftkv.client.sending import BlockingSender, SendingClient, mark_error_retrieved
 from raftkv.client.threads.forks import UWSGI_ADVICE, forks_without_hooks
-from raftkv.client.threads.forwarding import blocking, described_by, finished, settled
-from raftkv.client.transacting import commit, too_small
+from raftkv.client.threads.forwarding import blocking, finished, settled, with_docstring_of
+from raftkv.client.transacting import commit, counter_minimum_error
 from raftkv.client.transaction import OPERATIONS, Condition, KeyReference, TxnBuilder, TxnOperation
 from raftkv.client.transport.engine import closed_error
 from raftkv.client.transport.rights import prefix_text
@@ -293,7 +293,7 @@ class PeriodicJob:
             RequestError: no server has answered in time.
         """
         put = rpc_pb2.PutRequest(key=self.name.encode(), value=bytes(state))
-        txn = TxnBuilder(self._client.sender.home.namespace)
+        txn = TxnBuilder(self._client.sender.engine_provider.namespace)
         txn.when(*([term.fence] if is_fenced else []), KeyReference(self.name).mod_revision == known)
         txn.then(TxnOperation(rpc_pb2.RequestOp(request_put=put)), *writes)
         txn.otherwise(OPERATIONS.get(self.name), OPERATIONS.get(term.key))
@@ -303,7 +303,9 @@ class PeriodicJob:
         async def send() -> TxnResult:
             if txn.counters or txn.expiring:
                 return await commit(sender, txn, None)
-            return await sender.run(lambda _: repeated(sender.home, lambda: calls.txn(txn.request), sender.timeout))
+            return await sender.run(
+                lambda _: perform_with_retries(sender.engine_provider, lambda: calls.txn(txn.request), sender.timeout)
+            )
 
         done = await retried_while_busy(send, timeout=sender.timeout, sender=sender)
         if done.succeeded:
@@ -312,7 +314,7 @@ class PeriodicJob:
         if found is not None and found.value == put.value:
             return found.mod_revision  # An earlier attempt has stored this state, but its response was lost.
         if found is not None and found.mod_revision == known and (leader is not None or not is_fenced):
-            raise too_small(self)
+            raise counter_minimum_error(self)
         raise LeaseLost(f"{self!r} is led by another process: nothing was written")
 
     async def _run(self) -> None:
@@ -514,17 +516,17 @@ class AsyncSchedule(PeriodicJob, AsyncClosing):
 
     def __init__(self, client: LockingClient, period: Period, job: Callable[[AsyncRun], Any], **options: Any) -> None:
         super().__init__(client, period, job, **options)
-        self._task = client.sender.home.usable().spawn(self._run())
+        self._task = client.sender.engine_provider.current_engine().spawn(self._run())
 
     async def write_done(self, term: Any, known: int, state: RunState, writes: tuple[TxnOperation, ...]) -> None:
         """The write continues if the job is cancelled meanwhile, at its time limit or at the end of the lease."""
         writing = asyncio.ensure_future(super().write_done(term, known, state, writes))
-        writing.add_done_callback(take_error)
+        writing.add_done_callback(mark_error_retrieved)
         await shielded(writing)
 
     def _new_lease(self) -> AsyncLease:
         sender = self._client.sender
-        return AsyncLease(sender.home, self._ttl, timeout=sender.timeout, goes_with_client=True)
+        return AsyncLease(sender.engine_provider, self._ttl, timeout=sender.timeout, revoke_on_close=True)
 
     async def _call(self, run: RunState, term: Any, revision: int) -> TakenRun:
         taken = AsyncRun(self, term, run, revision)
@@ -589,7 +591,7 @@ class Schedule(PeriodicJob, Closing):
     def _new_lease(self) -> Lease:
         sender = self._client.sender
         assert isinstance(sender, BlockingSender), f"{sender!r} does not block"
-        return Lease(sender.runner, self._ttl, timeout=sender.timeout, goes_with_client=True)
+        return Lease(sender.runner, self._ttl, timeout=sender.timeout, revoke_on_close=True)
 
     def _can_call(self) -> bool:
         return self._job_threads.has_room()
@@ -611,7 +613,7 @@ class Schedule(PeriodicJob, Closing):
         if not taken.is_done:
             check_result(result, may_be_awaitable=False)
 
-    @described_by(AsyncSchedule.close)
+    @with_docstring_of(AsyncSchedule.close)
     def close(self) -> None:
         finished(self._end())
         if self._runner.can_wait and threading.current_thread() not in (self._thread, *self._job_threads.running()):

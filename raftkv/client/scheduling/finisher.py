@@ -21,7 +21,7 @@ class Finisher:
     """Collects the jobs of one queue during one iteration of the client's event loop."""
 
     def __init__(self, sender: Sender, store: JobStore) -> None:
-        self._home = sender.home
+        self._engine_provider = sender.engine_provider
         self._timeout = sender.timeout
         self._store = store
         self._open: _Group | None = None
@@ -35,7 +35,9 @@ class Finisher:
         """
         if self._open is None or len(self._open) == JOBS_MAX:
             group: _Group = []
-            self._home.usable().spawn(self._send(group)).add_done_callback(partial(self._ended, group))
+            self._engine_provider.current_engine().spawn(self._send(group)).add_done_callback(
+                partial(self._ended, group)
+            )
             self._open = group
         result: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         self._open.append((job, result))
@@ -51,7 +53,7 @@ class Finisher:
         request = self._store.finish_all([job for job, _ in group]).SerializeToString()
         operation: Operation[bool] = Operation(TXN, request, lambda response: response.succeeded)
         try:
-            is_done = await self._home.usable().perform(operation, self._timeout)
+            is_done = await self._engine_provider.current_engine().perform(operation, self._timeout)
             _resolve(group, is_done)
         except RequestError as error:
             is_refused = error.outcome is Outcome.NOT_APPLIED and not isinstance(error, TimeoutError)

@@ -22,7 +22,7 @@ from functools import partial
 from typing import Final
 
 from raftkv.client import calls
-from raftkv.client.coordination.loop_tasks import CLEANUP_S, outwait
+from raftkv.client.coordination.loop_tasks import CLEANUP_S, wait_despite_cancellation
 from raftkv.client.operation import Operation
 from raftkv.client.scheduling.attempts import log
 from raftkv.client.scheduling.claims import Bid, Claim, QueueRequests
@@ -58,7 +58,7 @@ class HeldJobs:
         """The claims, each with the task that guards or returns it."""
         self._requests = requests
         self._ordering = ordering
-        self._home = requests.home
+        self._engine_provider = requests.engine_provider
         self._on_tick = on_tick
         self._tending: asyncio.Task[None] | None = None
 
@@ -103,11 +103,11 @@ class HeldJobs:
                     await asyncio.gather(*(self._ordering.undo(order) for order in orders if order in self.orders))
 
         if orders := list(self.orders):
-            await outwait(self._home.usable().spawn(until_known()))
+            await wait_despite_cancellation(self._engine_provider.current_engine().spawn(until_known()))
 
     async def return_unused(self) -> None:
         """Before the client closes, return all jobs that the program has not received, also those still in flight."""
-        engine, end = self._home.usable(), time.monotonic() + RETURN_S
+        engine, end = self._engine_provider.current_engine(), time.monotonic() + RETURN_S
         returning: dict[Claim | Order, asyncio.Task[None]] = {}
 
         async def undo(order: Order) -> None:
@@ -128,9 +128,9 @@ class HeldJobs:
 
     def start(self) -> None:
         if self._tending is None or self._tending.done():
-            self._home.add(self)
+            self._engine_provider.add(self)
 
-    def use(self, engine: Engine) -> None:
+    def start_on(self, engine: Engine) -> None:
         if self._tending is None or self._tending.done() or self._tending.get_loop().is_closed():
             self._tending = engine.spawn(self._tend(engine))
 
@@ -146,7 +146,7 @@ class HeldJobs:
                         self.orders[order] = engine.spawn(self._see_through(order, work))
                 for claim, task in self._claims.copy().items():
                     self._check(claim, task if _is_running(task) else None, engine)
-            self._home.discard(self)
+            self._engine_provider.discard(self)
 
     def _is_urgent(self) -> bool:
         unguarded = [claim for claim, task in self._claims.copy().items() if task is None]
@@ -180,7 +180,7 @@ class HeldJobs:
         else:
             self.orders.pop(subject, None)
 
-    def end_with_client(self) -> Operation[None] | None:
+    def on_client_close(self) -> Operation[None] | None:
         """Return the jobs that have not begun, so that they keep their attempts. Warn about unfinished ones."""
         begun = [claim for claim in list(self._claims) if claim.began_at is not None and claim.is_delivered]
         if unfinished := [claim.job.id for claim in begun if not claim.is_ending and not claim.is_ended]:
@@ -197,7 +197,7 @@ class HeldJobs:
         request = calls.txn(rpc_pb2.TxnRequest(success=undo[:UNDO_MAX], usesReserve=True))
         return Operation(request.kind, request.request, lambda _: None)
 
-    def leave_to_parent(self) -> None:
+    def after_fork_in_child(self) -> None:
         self.bids, self.orders, self._claims = [], {}, {}
 
 

@@ -129,7 +129,7 @@ class JobOrders:
             worker=self._requests.worker_name(),
             now_ns=time.time_ns(),
         )
-        pool = self._requests.home.usable().watch_pool()
+        pool = self._requests.engine_provider.current_engine().watch_pool()
         try:
             seen = await pool.wait(WAIT_FOR_JOBS, request.SerializeToString(), WAIT_S + ORDER_S)
         except CallFailed as failed:
@@ -159,7 +159,8 @@ class JobOrders:
         requests = self._requests
         try:
             response = await retried_while_busy(
-                lambda: requests.home.usable().perform(order.operation(), ORDER_S), is_repeatable=False
+                lambda: requests.engine_provider.current_engine().perform(order.operation(), ORDER_S),
+                is_repeatable=False,
             )
         except NotFound as error:
             order.lease.revoke_soon(error.message)

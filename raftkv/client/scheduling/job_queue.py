@@ -31,8 +31,8 @@ from raftkv.client.scheduling.seen_jobs import Sighting
 from raftkv.client.scheduling.taking import Taker
 from raftkv.client.scheduling.worker import Worker
 from raftkv.client.sending import Requester, SendingClient
-from raftkv.client.threads.check_monkeypatching import stays_here
-from raftkv.client.threads.forwarding import blocking, described_by, finished, settled
+from raftkv.client.threads.check_monkeypatching import refuse_pickling
+from raftkv.client.threads.forwarding import blocking, finished, settled, with_docstring_of
 from raftkv.client.transaction import TxnOperation
 from raftkv.durations import Duration
 from raftkv.errors import ConfigError
@@ -58,7 +58,7 @@ class Jobs:
         due_ns = _due_ns(delay, at)
         request = self._store.add(new_key(id, due_ns), to_bytes(value, "value"), due_ns)
         op = request.success[0] if len(request.success) == 1 else rpc_pb2.RequestOp(request_txn=request)
-        return TxnOperation(op, None, self._client.sender.home.namespace)
+        return TxnOperation(op, None, self._client.sender.engine_provider.namespace)
 
     def stop(self) -> None:
         """End every `for job in queue` over this object: at once if it waits, and otherwise after its current job.
@@ -119,7 +119,7 @@ class Jobs:
     def _reader(self, timeout: Duration | None) -> JobReader:
         return JobReader(self._client.sender, self._store, self._client.sender.seconds(timeout))
 
-    __reduce__ = stays_here
+    __reduce__ = refuse_pickling
 
     def __repr__(self) -> str:
         return f"<raftkv queue {self._store.label!r}>"
@@ -283,7 +283,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         return False
 
     async def __anext__(self) -> AsyncJob:
-        if (taken := await self._taker.take(None, is_loop=True)) is None:
+        if (taken := await self._taker.take(None, is_for_statement=True)) is None:
             raise StopAsyncIteration
         return delivered(AsyncJob, self, taken)
 
@@ -301,17 +301,17 @@ class JobQueue(Jobs, Iterator[Job]):
     retry = blocking(AsyncJobQueue.retry)
     delete = blocking(AsyncJobQueue.delete)
 
-    @described_by(AsyncJobQueue.get)
+    @with_docstring_of(AsyncJobQueue.get)
     def get(self, *, timeout: Duration | None = None) -> Job:
         return delivered(Job, self, finished(self._taker.get(timeout)))
 
-    @described_by(AsyncJobQueue.drain)
+    @with_docstring_of(AsyncJobQueue.drain)
     def drain(self, function: Callable[[Job], object]) -> int:
         if inspect.iscoroutinefunction(function):
             raise ConfigError(f"{function!r} is asynchronous, and needs a client from raftkv.aio.connect")
         return finished(self._drain(Job, function))
 
-    @described_by(AsyncJobQueue.jobs)
+    @with_docstring_of(AsyncJobQueue.jobs)
     def jobs(self, state: JobState | None = None, *, timeout: Duration | None = None) -> Iterator[JobInfo]:
         jobs = self._jobs(state, timeout)
         first = list(islice(jobs, 1))  # Like `Client.range`, begin to read at the call.
@@ -324,12 +324,12 @@ class JobQueue(Jobs, Iterator[Job]):
                 jobs = finished(self._read_page(reader, area, pages))
                 yield from (job for job in jobs if state in (None, job.state))
 
-    @described_by(AsyncJobQueue.failed)
+    @with_docstring_of(AsyncJobQueue.failed)
     def failed(self, *, timeout: Duration | None = None) -> dict[str, JobInfo]:
         return {job.id: job for job in self.jobs("failed", timeout=timeout)}
 
     def __next__(self) -> Job:
-        if (taken := finished(self._taker.take(None, is_loop=True))) is None:
+        if (taken := finished(self._taker.take(None, is_for_statement=True))) is None:
             raise StopIteration
         return delivered(Job, self, taken)
 

@@ -14,8 +14,8 @@ from raftkv.client.scheduling.jobs import AsyncJob, Job, delivered
 from raftkv.client.scheduling.queue_order import QueueOrder
 from raftkv.client.scheduling.taking import Taken
 from raftkv.client.sending import SendingClient
-from raftkv.client.threads.check_monkeypatching import stays_here
-from raftkv.client.threads.forwarding import described_by, finished
+from raftkv.client.threads.check_monkeypatching import refuse_pickling
+from raftkv.client.threads.forwarding import finished, with_docstring_of
 from raftkv.durations import Duration
 from raftkv.errors import ConfigError
 
@@ -44,7 +44,7 @@ class OrderedQueues(Generic[Q]):
     def _queue_of(self, taken: Taken) -> Q:
         return self._queues[taken.taker]
 
-    __reduce__ = stays_here
+    __reduce__ = refuse_pickling
 
     def __repr__(self) -> str:
         return f"<raftkv queues {self._order.names}>"
@@ -61,7 +61,7 @@ class AsyncJobQueues(OrderedQueues[AsyncJobQueue], AsyncIterator[AsyncJob]):
         return delivered(AsyncJob, self._queue_of(taken), taken)
 
     async def __anext__(self) -> AsyncJob:
-        if (taken := await self._order.take(None, is_loop=True)) is None:
+        if (taken := await self._order.take(None, is_for_statement=True)) is None:
             raise StopAsyncIteration
         return delivered(AsyncJob, self._queue_of(taken), taken)
 
@@ -69,12 +69,12 @@ class AsyncJobQueues(OrderedQueues[AsyncJobQueue], AsyncIterator[AsyncJob]):
 class JobQueues(OrderedQueues[JobQueue], Iterator[Job]):
     """Several queues, which are served in order. Create it with `Client.queues`."""
 
-    @described_by(AsyncJobQueues.get)
+    @with_docstring_of(AsyncJobQueues.get)
     def get(self, *, timeout: Duration | None = None) -> Job:
         taken = finished(self._order.get(timeout))
         return delivered(Job, self._queue_of(taken), taken)
 
     def __next__(self) -> Job:
-        if (taken := finished(self._order.take(None, is_loop=True))) is None:
+        if (taken := finished(self._order.take(None, is_for_statement=True))) is None:
             raise StopIteration
         return delivered(Job, self._queue_of(taken), taken)

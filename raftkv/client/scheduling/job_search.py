@@ -82,7 +82,7 @@ class JobSearch:
             if self._events is not None:
                 await self._follow(self._events)
             elif not await self.has_free_job(wanted):
-                self._events = watch_from(self._requests.home, self._revision + 1, prefix=self._store.prefix)
+                self._events = watch_from(self._requests.engine_provider, self._revision + 1, prefix=self._store.prefix)
             if self._free or (self.has_claims and not had_claims):
                 return bool(self._free)
 

@@ -20,7 +20,7 @@ from raftkv.client.cancelling import is_cancelled
 from raftkv.client.coordination.key_queue import QueueEntry
 from raftkv.client.coordination.leasing import AsyncLost
 from raftkv.client.coordination.leasing_sync import LeaseLostEvent
-from raftkv.client.coordination.loop_tasks import to_its_end
+from raftkv.client.coordination.loop_tasks import run_to_completion
 from raftkv.client.scheduling.attempts import (
     is_orderly,
     is_outage,
@@ -32,10 +32,10 @@ from raftkv.client.scheduling.attempts import (
 from raftkv.client.scheduling.job_store import ranges_in
 from raftkv.client.scheduling.running import check_result
 from raftkv.client.scheduling.taking import Taken
-from raftkv.client.threads.blocks import guarded, if_interrupted
-from raftkv.client.threads.check_monkeypatching import stays_here
+from raftkv.client.threads.blocks import if_interrupted, interrupt_safe_exit
+from raftkv.client.threads.check_monkeypatching import refuse_pickling
 from raftkv.client.threads.forwarding import blocking, finished, settled
-from raftkv.client.transacting import commit, too_small
+from raftkv.client.transacting import commit, counter_minimum_error
 from raftkv.client.transaction import Condition, TxnBuilder, TxnOperation
 from raftkv.client.transport.engine import closed_error
 from raftkv.durations import Duration
@@ -66,7 +66,7 @@ class TakenJob:
     """
 
     def __init__(self, taken: Taken) -> None:
-        taker, claim, ticket = taken
+        taker, claim, liveness_token = taken
         assert taker.dispatcher is not None, "a dispatcher has claimed the job"
         self.id = claim.job.id
         self.attempt = claim.job.attempts
@@ -76,7 +76,7 @@ class TakenJob:
         self._store = taker.store
         self._worker = taker.worker
         self._claim = claim
-        self._ticket = ticket
+        self._ticket = liveness_token
         self._dispatcher = taker.dispatcher
         self._entered_by = os.getpid()
         """The process that has entered the `with` block. A child forked within the block must not end the job."""
@@ -100,7 +100,7 @@ class TakenJob:
     @property
     def fence(self) -> Condition:
         """A condition for transactions that holds while this worker has the job."""
-        return self._claim.entry.fence(self._sender.home.namespace)
+        return self._claim.entry.fence(self._sender.engine_provider.namespace)
 
     @property
     def fencing_token(self) -> int:
@@ -133,7 +133,9 @@ class TakenJob:
             claim.is_ending = claim.is_ended
         if not is_done:
             claim.mark_deleted()
-            await self._sender.run(lambda _: to_its_end(self._sender.home, claim.unclaim, patience_s=0))
+            await self._sender.run(
+                lambda _: run_to_completion(self._sender.engine_provider, claim.unclaim, wait_max_s=0)
+            )
             raise LeaseLost(f"{self!r} no longer belongs to this worker: nothing was written")
         self._worker.finished_at.append(time.monotonic())
 
@@ -182,7 +184,7 @@ class TakenJob:
     async def _commit(self, entry: QueueEntry | None, writes: tuple[TxnOperation, ...], timeout: float) -> bool:
         """Send the transaction of `JobStore.finish`. Returns False if its condition does not hold."""
         sender = self._sender
-        txn = self._store.finish(self._claim.job, entry, TxnBuilder(sender.home.namespace).then(*writes))
+        txn = self._store.finish(self._claim.job, entry, TxnBuilder(sender.engine_provider.namespace).then(*writes))
         send = partial(commit, sender, txn, timeout)
         try:
             result = await retried_while_busy(send, timeout=sender.seconds(timeout), sender=sender, is_repeatable=False)
@@ -191,7 +193,7 @@ class TakenJob:
                 error.args = (f"{error.message}; {TOO_MANY_WRITES.format(count=len(writes))}",)
             raise
         if not result.succeeded and entry is not None and any(map(entry.is_same, ranges_in(result)[0].items)):
-            raise too_small(self)
+            raise counter_minimum_error(self)
         return result.succeeded
 
     async def _return(self, work: Callable[[], Coroutine[Any, Any, None]], timeout: Duration | None = None) -> None:
@@ -201,7 +203,11 @@ class TakenJob:
         if not claim.is_ended:
             try:
                 claim.is_ending, claim.is_ended = not claim.is_over, True
-                await sender.run(lambda _: to_its_end(sender.home, partial(claim.end_with, work), patience_s=seconds))
+                await sender.run(
+                    lambda _: run_to_completion(
+                        sender.engine_provider, partial(claim.end_with, work), wait_max_s=seconds
+                    )
+                )
             except BaseException:
                 claim.leave(work)  # It might not have begun.
                 raise
@@ -268,7 +274,7 @@ class TakenJob:
     async def _call_in_block(self, function: Callable[[Any], object]) -> None:
         raise NotImplementedError
 
-    __reduce__ = stays_here
+    __reduce__ = refuse_pickling
 
     def __repr__(self) -> str:
         last = self._claim.bid.rules.attempts + self._claim.job.notes.excused
@@ -415,7 +421,7 @@ class Job(TakenJob):
         self._entered_by = os.getpid()
         return self
 
-    @guarded
+    @interrupt_safe_exit
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool:
@@ -430,7 +436,7 @@ def delivered(kind: type[J], queue: Any, taken: Taken) -> J:
     job = kind(queue, taken)
     if not taken.claim.deliver():
         raise closed_error()
-    taken.claim.kept = taken.ticket
+    taken.claim.kept = taken.liveness_token
     return job
 
 

@@ -17,9 +17,9 @@ import contextlib
 import time
 from collections.abc import AsyncIterator, Sequence
 
-from raftkv.client.cancelling import take_error
-from raftkv.client.scheduling.claims import Ticket
-from raftkv.client.scheduling.dispatcher import Patience
+from raftkv.client.cancelling import mark_error_retrieved
+from raftkv.client.scheduling.claims import LivenessToken
+from raftkv.client.scheduling.dispatcher import WaitMode
 from raftkv.client.scheduling.taking import JobSource, Taken, Taker
 from raftkv.errors import DeadlineExceeded
 
@@ -43,18 +43,20 @@ class QueueOrder(JobSource):
             with contextlib.suppress(RuntimeError):  # The event loop is closed, so no call waits.
                 self._loop.call_soon_threadsafe(self._end_loops)
 
-    async def take(self, timeout: float | None, *, is_loop: bool = False) -> Taken | None:
-        first, ticket = self._takers[0], Ticket()
-        if is_loop and first.worker.is_stopped:
+    async def take(self, timeout: float | None, *, is_for_statement: bool = False) -> Taken | None:
+        first, liveness_token = self._takers[0], LivenessToken()
+        if is_for_statement and first.worker.is_stopped:
             return None
         try:
-            if (claim := first.worker.begin_next(ticket)) is not None:
-                return Taken(first, claim, ticket)
-            return await self.sender.run(lambda _: self._take_on_loop(ticket, timeout, is_loop), timeout)
+            if (claim := first.worker.begin_next(liveness_token)) is not None:
+                return Taken(first, claim, liveness_token)
+            return await self.sender.run(
+                lambda _: self._take_on_loop(liveness_token, timeout, is_for_statement), timeout
+            )
         except BaseException as error:
-            ticket.is_void = True
+            liveness_token.has_call_failed = True
             for taker in self._takers:
-                await taker.settle_after(error)
+                await taker.await_claims_if_interrupted(error)
             raise
 
     async def take_if_ready(self, limit_s: float) -> Taken | None:
@@ -63,73 +65,84 @@ class QueueOrder(JobSource):
                 return taken
         return None
 
-    async def _take_on_loop(self, ticket: Ticket, timeout: float | None, is_loop: bool) -> Taken | None:
+    async def _take_on_loop(
+        self, liveness_token: LivenessToken, timeout: float | None, is_for_statement: bool
+    ) -> Taken | None:
         self._loop = asyncio.get_running_loop()
         end = None if timeout is None else time.monotonic() + timeout
-        expecting = (place for place, one in enumerate(self._takers) if one.on_loop().expects_job(one.worker))
+        expecting = (position for position, one in enumerate(self._takers) if one.on_loop().expects_job(one.worker))
         try:
-            taken = await self._take_waiting(next(expecting, None), ticket, end, is_loop)
-            return taken or await self._take_next(ticket, end, is_loop)
+            taken = await self._take_waiting(next(expecting, None), liveness_token, end, is_for_statement)
+            return taken or await self._take_next(liveness_token, end, is_for_statement)
         except DeadlineExceeded:  # An error of a request must not look like `stop`.
             raise
         except TimeoutError:
             return None
 
-    async def _take_next(self, ticket: Ticket, end: float | None, is_loop: bool) -> Taken:
+    async def _take_next(self, liveness_token: LivenessToken, end: float | None, is_for_statement: bool) -> Taken:
         """Wait for a job. The client's idle calls for the same queues take turns, or each job would wake them all."""
         names = tuple(taker.store.name for taker in self._takers)
         turn = self._takers[0].on_loop().idle_turns.setdefault(names, asyncio.Lock())
-        async with self._limited(end, is_loop):
+        async with self._limited(end, is_for_statement):
             await turn.acquire()
         try:
             while True:
-                async with self._limited(end, is_loop):
-                    place = await self._first_free(is_loop)
-                if (taken := await self._take_waiting(place, ticket, end, is_loop)) is not None:
+                async with self._limited(end, is_for_statement):
+                    position = await self._first_free(is_for_statement)
+                if (taken := await self._take_waiting(position, liveness_token, end, is_for_statement)) is not None:
                     return taken
         finally:
             turn.release()
 
-    async def _take_waiting(self, likely: int | None, ticket: Ticket, end: float | None, is_loop: bool) -> Taken | None:
+    async def _take_waiting(
+        self, likely: int | None, liveness_token: LivenessToken, end: float | None, is_for_statement: bool
+    ) -> Taken | None:
         """Take a job, unless none is waiting. The queue at the position `likely` is tried without a read."""
         while True:
-            async with self._limited(end, is_loop):
-                place = await self._first_waiting(likely)
-            if place is None:
+            async with self._limited(end, is_for_statement):
+                position = await self._first_waiting(likely)
+            if position is None:
                 return None
-            taker, likely = self._takers[place], None
+            taker, likely = self._takers[position], None
             claim = await taker.on_loop().take(
-                taker.worker, ticket, _left_s(end), is_loop=is_loop, patience=Patience.UNTIL_EMPTY
+                taker.worker,
+                liveness_token,
+                _left_s(end),
+                is_for_statement=is_for_statement,
+                wait_mode=WaitMode.UNTIL_EMPTY,
             )
             if claim is not None:
-                return Taken(taker, claim, ticket)
+                return Taken(taker, claim, liveness_token)
 
     async def _first_waiting(self, likely: int | None) -> int | None:
         """Return the position of the first queue before `likely` that has a waiting job; otherwise `likely`."""
         found = await asyncio.gather(*(taker.on_loop().has_waiting() for taker in self._takers[:likely]))
         return found.index(True) if any(found) else likely
 
-    async def _first_free(self, is_loop: bool) -> int:
+    async def _first_free(self, is_for_statement: bool) -> int:
         """Wait until a queue has a free job, and return its position."""
-        waits = [asyncio.create_task(one.on_loop().until_free(one.worker, is_loop=is_loop)) for one in self._takers]
+        waits = [
+            asyncio.create_task(one.on_loop().until_free(one.worker, is_for_statement=is_for_statement))
+            for one in self._takers
+        ]
         try:
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            ended = [place for place, wait in enumerate(waits) if not wait.cancel()]
+            ended = [position for position, wait in enumerate(waits) if not wait.cancel()]
             for wait in waits:
-                wait.add_done_callback(take_error)
-        for place in ended:
-            waits[place].result()
+                wait.add_done_callback(mark_error_retrieved)
+        for position in ended:
+            waits[position].result()
         return ended[0]
 
     @contextlib.asynccontextmanager
-    async def _limited(self, end: float | None, is_loop: bool) -> AsyncIterator[None]:
+    async def _limited(self, end: float | None, is_for_statement: bool) -> AsyncIterator[None]:
         """End a block that claims nothing with TimeoutError: at the time `end` or, for a loop, after `stop`."""
         left_s = _left_s(end)
-        if left_s == 0 or (is_loop and self._takers[0].worker.is_stopped):
+        if left_s == 0 or (is_for_statement and self._takers[0].worker.is_stopped):
             raise TimeoutError
         async with asyncio.timeout(left_s) as limit:
-            if is_loop:
+            if is_for_statement:
                 self._stoppable.add(limit)
             try:
                 yield

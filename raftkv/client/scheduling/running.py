@@ -84,7 +84,7 @@ class RunInProgress:
         """Call this method before the job."""
 
         async def add(_: Engine) -> None:
-            self._sender.home.add(self)
+            self._sender.engine_provider.add(self)
 
         await self._sender.run(add)
 
@@ -92,32 +92,32 @@ class RunInProgress:
         """Call this method after the job. `is_interrupted` is True after an orderly stop, such as Ctrl-C."""
 
         async def discard(_: Engine) -> None:
-            self._sender.home.discard(self)
+            self._sender.engine_provider.discard(self)
             if self._warning is not None:
                 self._warning.cancel()
 
-        with suppress(Cancelled):  # The client is closed, and calls `end_with_client`.
+        with suppress(Cancelled):  # The client is closed, and calls `on_client_close`.
             await self._sender.run(discard)
         if is_interrupted and self._refund is not None:
             with suppress(RequestError):  # The attempt then counts, as after a crash.
                 await self._sender.send(calls.txn(self._refund), CLEANUP_S)
 
-    def use(self, engine: Engine) -> None:
+    def start_on(self, engine: Engine) -> None:
         if self._warning is not None and self._warning.get_loop() is asyncio.get_running_loop():
             self._warning.cancel()
         self._warning = engine.spawn(self._warn())
 
-    def end_with_client(self) -> Operation[Any] | None:
+    def on_client_close(self) -> Operation[Any] | None:
         log.warning(
             "run %s is interrupted after %.1f s, because its client is closed or its process ends; unless it is done, %s",
             self._run_id,
             time.monotonic() - self._began,
             "it is skipped" if self._refund is None else "the next leader repeats it",
         )
-        self._sender.home.discard(self)
+        self._sender.engine_provider.discard(self)
         return None if self._refund is None else calls.txn(self._refund)
 
-    def leave_to_parent(self) -> None:
+    def after_fork_in_child(self) -> None:
         self._refund = None
 
     async def _warn(self) -> None:

@@ -14,10 +14,10 @@ from raftkv.client.calls import Key
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.local_mutex import Caller, running_task, this_task
 from raftkv.client.coordination.locking import AsyncLock, Lock
-from raftkv.client.coordination.loop_tasks import CLEANUP_S, EngineProvider, repeated
+from raftkv.client.coordination.loop_tasks import CLEANUP_S, EngineProvider, perform_with_retries
 from raftkv.client.coordination.signatures import sign
 from raftkv.client.operation import RANGE, Operation
-from raftkv.client.threads.blocks import guarded, if_interrupted
+from raftkv.client.threads.blocks import if_interrupted, interrupt_safe_exit
 from raftkv.client.values import KeyValue
 from raftkv.errors import Compacted, ConfigError
 from raftkv.pb import key_queue_requests as requests
@@ -77,7 +77,7 @@ class Semaphore(Slots[Lock]):
                 self._held.remove(held)
         slot.release(timeout=CLEANUP_S)
 
-    @guarded
+    @interrupt_safe_exit
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
@@ -91,8 +91,8 @@ class SlotQueue(KeyQueue):
     for a slot, as with etcd, it watches the whole queue, because any earlier contender might leave first.
     """
 
-    def __init__(self, home: EngineProvider, name: Key, slots: int, *, timeout: float) -> None:
-        super().__init__(home, name, timeout=timeout)
+    def __init__(self, engine_provider: EngineProvider, name: Key, slots: int, *, timeout: float) -> None:
+        super().__init__(engine_provider, name, timeout=timeout)
         self._slots = slots
 
     def _signature(self, since: float) -> bytes:
@@ -101,7 +101,7 @@ class SlotQueue(KeyQueue):
 
     async def is_full(self) -> bool:
         """Any `slots` contenders show it, so all keys are read only if the first ones include other data."""
-        has_enough, are_contenders = await repeated(self._home, self._sampling, self._timeout)
+        has_enough, are_contenders = await perform_with_retries(self._engine_provider, self._sampling, self._timeout)
         if not has_enough or are_contenders:
             return has_enough
         _, contenders = await self._contenders(self._timeout)

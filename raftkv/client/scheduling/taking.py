@@ -12,8 +12,8 @@ from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from raftkv.client.coordination.leasing import checked_wait, not_in_time
-from raftkv.client.scheduling.claims import Claim, Ticket
-from raftkv.client.scheduling.dispatcher import Dispatcher, Patience
+from raftkv.client.scheduling.claims import Claim, LivenessToken
+from raftkv.client.scheduling.dispatcher import Dispatcher, WaitMode
 from raftkv.client.scheduling.job_listing import JobReader
 from raftkv.client.scheduling.job_store import JobStore
 from raftkv.client.scheduling.worker import Worker
@@ -21,7 +21,7 @@ from raftkv.client.sending import Sender
 from raftkv.durations import Duration
 from raftkv.errors import TOO_MANY_REQUESTS, DeadlineExceeded, Outcome, ResourceExhausted, Unserved
 
-LAST_LOOK_S: Final = 1.0
+FINAL_READ_S: Final = 1.0
 """Time limit of the read that follows a wait without a result. Only its response shows that there is no outage."""
 
 
@@ -30,7 +30,7 @@ class Taken(NamedTuple):
 
     taker: Taker
     claim: Claim
-    ticket: Ticket
+    liveness_token: LivenessToken
 
 
 class JobSource:
@@ -44,12 +44,12 @@ class JobSource:
         """See `AsyncJobQueue.get`."""
         wait_s = checked_wait(timeout)
         taken = None if wait_s == 0 else await self.take(wait_s)
-        taken = taken or await self.take_if_ready(last_look_s(self.sender, wait_s))
+        taken = taken or await self.take_if_ready(final_read_s(self.sender, wait_s))
         if taken is None:
             raise not_in_time(f"no job in {self.names}", timeout)
         return taken
 
-    async def take(self, timeout: float | None, *, is_loop: bool = False) -> Taken | None:
+    async def take(self, timeout: float | None, *, is_for_statement: bool = False) -> Taken | None:
         """Wait for a job. Returns None after the timeout or, for a loop, after `stop`."""
         raise NotImplementedError
 
@@ -73,33 +73,36 @@ class Taker(JobSource):
             self.dispatcher.wake_stopped()
 
     async def take(
-        self, timeout: float | None, *, is_loop: bool = False, patience: Patience = Patience.FULL
+        self, timeout: float | None, *, is_for_statement: bool = False, wait_mode: WaitMode = WaitMode.FULL
     ) -> Taken | None:
         worker = self.worker
-        if is_loop and worker.is_stopped:
+        if is_for_statement and worker.is_stopped:
             return None
-        ticket = Ticket()
+        liveness_token = LivenessToken()
         try:
-            claim = worker.begin_next(ticket) or await self.sender.run(
-                lambda _: self.on_loop().take(worker, ticket, timeout, is_loop=is_loop, patience=patience), timeout
+            claim = worker.begin_next(liveness_token) or await self.sender.run(
+                lambda _: self.on_loop().take(
+                    worker, liveness_token, timeout, is_for_statement=is_for_statement, wait_mode=wait_mode
+                ),
+                timeout,
             )
         except BaseException as error:
-            ticket.is_void = True
-            await self.settle_after(error)
+            liveness_token.has_call_failed = True
+            await self.await_claims_if_interrupted(error)
             raise
-        return None if claim is None else Taken(self, claim, ticket)
+        return None if claim is None else Taken(self, claim, liveness_token)
 
     async def take_if_ready(self, limit_s: float) -> Taken | None:
         end = time.monotonic() + limit_s
         with reading_of(self.store):
             if not self.worker.ready and not await JobReader(self.sender, self.store, limit_s).has_waiting():
                 return None
-        taken = await self.take(max(0.0, end - time.monotonic()), patience=Patience.NONE)
+        taken = await self.take(max(0.0, end - time.monotonic()), wait_mode=WaitMode.NONE)
         if taken is None and time.monotonic() >= end:
             raise Unserved(f"no server has handed out a job of {self.names} in time", outcome=Outcome.NOT_APPLIED)
         return taken
 
-    async def settle_after(self, error: BaseException) -> None:
+    async def await_claims_if_interrupted(self, error: BaseException) -> None:
         """If a call was interrupted, wait briefly for the claims that are in flight for it."""
         if self.dispatcher is not None and isinstance(error, asyncio.CancelledError | KeyboardInterrupt | SystemExit):
             await self.dispatcher.settle(self.sender)
@@ -114,9 +117,9 @@ class Taker(JobSource):
         return self.dispatcher
 
 
-def last_look_s(sender: Sender, wait_s: float | None) -> float:
+def final_read_s(sender: Sender, wait_s: float | None) -> float:
     """Return the time limit of the read that follows a wait. Without a wait, it is that of any other call."""
-    return sender.timeout if wait_s == 0 else min(sender.timeout, LAST_LOOK_S)
+    return sender.timeout if wait_s == 0 else min(sender.timeout, FINAL_READ_S)
 
 
 @contextmanager

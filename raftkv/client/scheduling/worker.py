@@ -24,10 +24,10 @@ from typing import Final
 
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.scheduling.attempts import REPORT_S, AttemptRules, retried_while_busy
-from raftkv.client.scheduling.claims import Bid, Claim, Ticket
+from raftkv.client.scheduling.claims import Bid, Claim, LivenessToken
 from raftkv.client.scheduling.job_store import Notes, StoredJob
 from raftkv.client.scheduling.leading import this_process
-from raftkv.client.sending import Sender, take_error
+from raftkv.client.sending import Sender, mark_error_retrieved
 from raftkv.system.shield import shielded
 
 AHEAD_MAX: Final = 32
@@ -71,7 +71,7 @@ class Worker:
         """Return a worker with the same settings, and a lease of its own."""
         return Worker(self._sender, self.rules, self._ttl)
 
-    def begin_next(self, ticket: Ticket, *, has_waited: bool = False) -> Claim | None:
+    def begin_next(self, liveness_token: LivenessToken, *, has_waited: bool = False) -> Claim | None:
         """Begin a job that is already claimed, unless there is none, or it must be confirmed first. A call that
         `has_waited` gets claims as they arrive. Thread-safe.
         """
@@ -82,7 +82,7 @@ class Worker:
                 elif not has_waited and time.monotonic() > claim.confirmed_at + TRUST_S:
                     self.ready.appendleft(claim)
                     break
-                elif claim.begin(ticket):
+                elif claim.begin(liveness_token):
                     return claim
         return None
 
@@ -123,16 +123,21 @@ class Worker:
 
     async def renew_lease(self) -> None:
         """Request a new lease."""
-        home, ttl, timeout, worker = self._sender.home, self._ttl, self._sender.timeout, weakref.ref(self)
+        engine_provider, ttl, timeout, worker = (
+            self._sender.engine_provider,
+            self._ttl,
+            self._sender.timeout,
+            weakref.ref(self),
+        )
 
         def new_lease() -> AsyncLease:
-            lease = AsyncLease(home, ttl, timeout=timeout, goes_with_client=True)
+            lease = AsyncLease(engine_provider, ttl, timeout=timeout, revoke_on_close=True)
             lease.only_user = worker
             return lease
 
         if self._granting is None or self._granting.done() or self._granting.get_loop().is_closed():
             self._granting = asyncio.ensure_future(retried_while_busy(new_lease))
-            self._granting.add_done_callback(take_error)
+            self._granting.add_done_callback(mark_error_retrieved)
         await shielded(self._granting)
         if self._has_had_lease:
             self._repeats_from = time.monotonic() + REPORT_S

@@ -22,7 +22,7 @@ from raftkv.errors import RaftkvError, RequestError
 Exit = TypeVar("Exit", bound=Callable[..., Any])
 
 
-def guarded(method: Exit) -> Exit:
+def interrupt_safe_exit(method: Exit) -> Exit:
     """Decorate the `__exit__` of a class whose `__enter__` calls `if_interrupted`."""
     return cast("Exit", _GuardedExit(method))
 

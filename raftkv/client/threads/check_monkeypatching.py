@@ -29,6 +29,6 @@ def check_threads() -> None:
             )
 
 
-def stays_here(one: object) -> NoReturn:
+def refuse_pickling(one: object) -> NoReturn:
     """The `__reduce__` of objects that cannot be pickled. Raises TypeError."""
     raise TypeError(f"{one!r} belongs to this process: pass the client to the other process, and create it there")

@@ -97,7 +97,7 @@ class ClientLoop(asyncio.SelectorEventLoop):
 
     # In a forked child ------------------------------------------------------------------------------------------------
 
-    def leave_to_parent(self) -> None:
+    def after_fork_in_child(self) -> None:
         """Count as closed from now on. The tasks never continue, and their `finally` blocks never run."""
         self._is_inherited = True
         _keep_forever(self, asyncio.all_tasks(self))

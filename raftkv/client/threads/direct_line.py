@@ -26,7 +26,7 @@ from raftkv.client.operation import OPEN_SESSION, SIGNALS_S, Operation, ThreadWa
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.batch_stream import Answer, answer_in, failure_of_stream, numbered
 from raftkv.client.transport.connection import Connection
-from raftkv.client.transport.login import is_over
+from raftkv.client.transport.login import is_token_expired
 from raftkv.client.transport.operation_queue import InFlightCall
 from raftkv.client.transport.outcomes import unreadable
 from raftkv.client.transport.own_cluster import IDENTIFY
@@ -144,7 +144,7 @@ class DirectLine:
         try:
             self._open(connection, needs_session=needs_session)
         except (NotConnected, CallEnded, DecodeError, ConfigError) as error:  # The engine reports what affects it, too.
-            if isinstance(error, CallEnded) and self._access.login is not None and is_over(error.end.message):
+            if isinstance(error, CallEnded) and self._access.login is not None and is_token_expired(error.end.message):
                 # The engine would never notice, because its open stream outlives the token.
                 _call_soon(connection, connection.wants_another_login, error.end.message, now)
             else:
@@ -175,13 +175,13 @@ class DirectLine:
     def _require_own_cluster(self, address: str, metadata: tuple[tuple[str, str], ...]) -> None:
         """The engine's connection might be older than the present owner of its address."""
         own = self._access.cluster
-        if self._access.needs_proof(address):  # No user has given this address, or its member is gone.
+        if self._access.must_verify_cluster(address):  # No user has given this address, or its member is gone.
             status = IDENTIFY.parse(self._with_room().ask(IDENTIFY.path, b"", timeout_s=OPEN_S))
             if refusal := refusal_at_learned(status.header.cluster_id, own.id):
                 raise NotConnected(refusal)
         elif own.id:
-            answer = self._with_room().ask(own.question.path, b"", metadata=metadata, timeout_s=OPEN_S)
-            if not own.matches(own.question.parse(answer).header.cluster_id):
+            answer = self._with_room().ask(own.identity_call.path, b"", metadata=metadata, timeout_s=OPEN_S)
+            if not own.matches(own.identity_call.parse(answer).header.cluster_id):
                 raise NotConnected("it belongs to another cluster")
 
     def _with_room(self) -> Channel:

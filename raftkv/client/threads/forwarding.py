@@ -4,7 +4,7 @@
 |---|---|---|
 | `blocking` | in the calling thread; only its requests go to the event loop | keys, transactions, jobs |
 | `on_loop` | on the client's event loop, while the thread waits | objects with tasks: leases, locks, elections |
-| `converted`, `forwarded` | in the calling thread, and never waits | plain methods, properties |
+| `converted`, `forwarded_property` | in the calling thread, and never waits | plain methods, properties |
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def blocking(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> C
         return finished(_begun(method, self, *args, **kwargs))
 
     update_wrapper(call, method)
-    return described_by(method)(call)
+    return with_docstring_of(method)(call)
 
 
 def on_loop(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[Any, P], T]:
@@ -38,7 +38,7 @@ def on_loop(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Ca
         return result
 
     update_wrapper(call, method)
-    return described_by(method)(call)
+    return with_docstring_of(method)(call)
 
 
 def converted(method: Callable[Concatenate[Any, P], S], convert: Callable[[S], T]) -> Callable[Concatenate[Any, P], T]:
@@ -49,15 +49,15 @@ def converted(method: Callable[Concatenate[Any, P], S], convert: Callable[[S], T
 
     update_wrapper(call, method)
     vars(call)["__signature__"] = inspect.signature(method).replace(return_annotation=convert.__name__)
-    return described_by(method)(call)
+    return with_docstring_of(method)(call)
 
 
-def forwarded(source: Any) -> Any:
+def forwarded_property(source: Any) -> Any:
     """Read the property `source` of `self._inner`. Annotate the attribute, so that type checkers see its type."""
     return property(lambda self: source.__get__(self._inner), doc=source.__doc__)
 
 
-def described_by(method: Callable[..., object]) -> Callable[[Callable[P, T]], Callable[P, T]]:
+def with_docstring_of(method: Callable[..., object]) -> Callable[[Callable[P, T]], Callable[P, T]]:
     """Copy the docstring of `method`, without `await` and `async` in the examples."""
 
     def describe(own: Callable[P, T]) -> Callable[P, T]:

@@ -156,7 +156,7 @@ class Runner:
         (operation,) = call.operations
         assert isinstance(operation.waiter, ThreadWaiter), "a thread has made the call"
         try:
-            loop, engine = self._running(), self.usable()
+            loop, engine = self._running(), self.current_engine()
         except Cancelled:
             raise unanswered_error(operation) from None
         loop.call_soon_threadsafe(engine.take_over, call, answer)
@@ -213,7 +213,7 @@ class Runner:
     @_locked
     def _start(self, call: LoopCall[Any]) -> asyncio.AbstractEventLoop:
         loop = self._running()
-        loop.call_soon_threadsafe(call.begin, self.usable())
+        loop.call_soon_threadsafe(call.begin, self.current_engine())
         return loop
 
     def finish(self, work: Callable[[Engine], Coroutine[Any, Any, object]], timeout: float = 0.0) -> None:
@@ -240,7 +240,7 @@ class Runner:
         if self._loop is not None or self._users:
             self.finish_quietly(work)
 
-    def usable(self) -> Engine:
+    def current_engine(self) -> Engine:
         """Return the current engine. Call this method on the event loop."""
         if self._engine is None:
             raise closed_error()
@@ -251,12 +251,12 @@ class Runner:
         if not self._users and forks_without_hooks():
             logging.getLogger("raftkv.client").warning("a lease, lock, mirror or job %s", UWSGI_ADVICE)
         self._users.add(user)
-        user.use(self.usable())
+        user.start_on(self.current_engine())
 
     @_locked
     def defer(self, user: LoopTask) -> None:
         """Like `add`, but on any thread, and the task starts after `DEFER_S`. Successive calls share one timer."""
-        loop, engine = self._running(), self.usable()
+        loop, engine = self._running(), self.current_engine()
         self._users.add(user)
         self._deferred[user] = time.monotonic() + DEFER_S
         if self._polled_engine is not engine:
@@ -276,7 +276,7 @@ class Runner:
                 self._poll_soon(engine, left_s)
                 return
             if self._deferred.pop(user, None) is not None:
-                user.use(engine)
+                user.start_on(engine)
 
     def discard(self, user: LoopTask) -> None:
         self._users.discard(user)
@@ -362,13 +362,13 @@ class Runner:
             if self._process == process:  # Another thread has noticed the fork first.
                 return
             if self._loop is not None:
-                self._loop.leave_to_parent()
+                self._loop.after_fork_in_child()
             self._loop = self._engine = self._stop = self._newest = self._parked_by = None
             self._line.abort()
             self._line, self._owner = DirectLine(self._access), object()
             self._inbox, self._told, self._deferred = deque(), False, {}
             self.dispatchers.clear()
-            self._users = {user for user in list(self._users) if user.leave_to_parent()}
+            self._users = {user for user in list(self._users) if user.after_fork_in_child()}
             self._process, self._locks = process, {process: self._locks[process]}
             if self._users and not self._closed:
                 with contextlib.suppress(Cancelled):  # Garbage collection might have closed the client.
@@ -457,13 +457,13 @@ class Runner:
         self._line.hang_up()
 
     def _restart_users(self, users: list[LoopTask]) -> None:
-        """Start the tasks that a forked child keeps. They need `usable`, so `_engine` must be set."""
+        """Start the tasks that a forked child keeps. They need `current_engine`, so `_engine` must be set."""
         for user in users:
-            user.use(self.usable())
+            user.start_on(self.current_engine())
 
     def _end_users(self) -> list[Operation[None]]:
         """End the tasks of the closed client. Returns their last requests, for example to revoke leases."""
-        return [last for user in list(self._users) if (last := user.end_with_client()) is not None]
+        return [last for user in list(self._users) if (last := user.on_client_close()) is not None]
 
     def _submit_all(self) -> None:
         """Submit the queued operations, on the event loop. `_told` is cleared first, so that an operation that arrives

@@ -14,7 +14,7 @@ from raftkv.errors import ConfigError
 from raftkv.net.blocking_channel import Channel as BlockingChannel
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.endpoints import parse_endpoint, target_of
-from raftkv.net.lookup import SILENT_S, can_move
+from raftkv.net.lookup import SILENT_S, is_dns_name
 from raftkv.net.namespace import Namespace
 
 if TYPE_CHECKING:
@@ -43,17 +43,17 @@ class Access:
         """The given endpoints, and then those that the client has learned from the member list."""
         return self.endpoints + self.cluster.discovery.learned
 
-    def needs_proof(self, address: str) -> bool:
+    def must_verify_cluster(self, address: str) -> bool:
         """Return whether a server must name the client's cluster before it gets a password or a request, because its
         address was learned or its member is gone (`raftkv.net.discovery`).
         """
-        return self.cluster.discovery.needs_proof(address)
+        return self.cluster.discovery.must_verify_cluster(address)
 
     @property
     def names(self) -> list[str]:
         """The host names that the client looks up: those whose addresses can change. grpcio has its own resolver."""
         hosts = (target_of(endpoint).host for endpoint in self.all_endpoints)
-        return list(filter(can_move, hosts)) if self.channels is None else []
+        return list(filter(is_dns_name, hosts)) if self.channels is None else []
 
     async def dial(self, address: str, rotation: int = 0) -> GrpcChannel:
         """Connect to an endpoint; see `Channel.connect`. The caller sets the time limit.
@@ -67,8 +67,8 @@ class Access:
         else:
             # The first answer decides the cluster, and a name might have moved to another one since its last lookup.
             # So wait longer for the name server, before a remembered address is used.
-            patience_s = None if self.cluster.id else SILENT_S
-            channel = await Channel.connect(address, self.tls, rotation, patience_s)
+            lookup_wait_s = None if self.cluster.id else SILENT_S
+            channel = await Channel.connect(address, self.tls, rotation, lookup_wait_s)
         return channel if self.namespace is None else NamespacedChannel(channel, self.namespace)
 
     def dial_blocking(self, address: str, timeout_s: float) -> BlockingChannel:

@@ -149,7 +149,7 @@ class BatchStream:
         while self._unsent and self._is_taken and self._call.has_room and self._is_open:
             number = next(iter(self._unsent))
             batch = self._unsent.pop(number)
-            self._call.say(numbered(number, batch, self._awaited[number][0]))
+            self._call.send_message(numbered(number, batch, self._awaited[number][0]))
 
     def _on_response(self, raw: bytes) -> None:
         """Process an answer."""

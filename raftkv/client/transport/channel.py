@@ -108,7 +108,7 @@ class Call(Stream):
     def has_room(self) -> bool:
         return self.unsent is None
 
-    def say(self, message: bytes) -> None:
+    def send_message(self, message: bytes) -> None:
         self.connection.send(self, framed(message))
         self._channel.flush()
 
@@ -207,7 +207,7 @@ class Channel(asyncio.Protocol):
 
     @classmethod
     async def connect(
-        cls, address: str, tls: ClientTls | None, rotation: int = 0, patience_s: float | None = None
+        cls, address: str, tls: ClientTls | None, rotation: int = 0, lookup_wait_s: float | None = None
     ) -> Channel:
         """Connect to an endpoint from `parse_endpoints`, or raise NotConnected. The caller sets the time limit.
 
@@ -228,7 +228,7 @@ class Channel(asyncio.Protocol):
             elif is_ip_address(target.host) and not (rotation and is_remote_address(target.host)):
                 await loop.create_connection(lambda: channel, target.host, target.port, **security)
             else:
-                found = await resolved(target.host, target.port, patience_s)
+                found = await resolved(target.host, target.port, lookup_wait_s)
                 first = rotation % len(found)
                 connected = await first_to_accept(found[first:] + found[:first], small_packets=rotation > 0)
                 await hand_to_loop(connected, channel, **security)

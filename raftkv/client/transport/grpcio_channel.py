@@ -139,7 +139,7 @@ class GrpcioChannel:
     async def _ask_stream(self, path: str, message: bytes, metadata: Metadata) -> bytes:
         call = self.begin(path, metadata=metadata)
         try:
-            call.say(message)
+            call.send_message(message)
             call.finish()
             answers = []
             while (answer := await call.read()) is not None:
@@ -221,7 +221,7 @@ class GrpcioCall:
             raise CallEnded(self._end)
         return None
 
-    def say(self, message: bytes) -> None:
+    def send_message(self, message: bytes) -> None:
         if self._end is None:
             self._stream.outbox.put_nowait(message)
 

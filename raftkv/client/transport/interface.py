@@ -38,7 +38,7 @@ class GrpcCall(Protocol):
             CallEnded: the call failed.
         """
 
-    def say(self, message: bytes) -> None:
+    def send_message(self, message: bytes) -> None:
         """Send a message, unless the call has ended."""
 
     def finish(self) -> None:

@@ -89,9 +89,9 @@ def needs_none(code: Code, message: str) -> bool:
 
 def is_about_login(message: str) -> bool:
     """Whether a call was rejected for its login. An earlier attempt might still have been applied."""
-    return message == AUTH_FAILED or is_over(message)
+    return message == AUTH_FAILED or is_token_expired(message)
 
 
-def is_over(message: str) -> bool:
+def is_token_expired(message: str) -> bool:
     """Return whether a server has rejected a call because the login token has expired."""
     return message in LOGIN_IS_OVER

@@ -80,8 +80,8 @@ class _NamespacedCall:
         message = await self._call.read()
         return None if message is None else self._namespace.response(self._path, message)
 
-    def say(self, message: bytes) -> None:
-        self._call.say(self._namespace.request(self._path, message))
+    def send_message(self, message: bytes) -> None:
+        self._call.send_message(self._namespace.request(self._path, message))
 
     def finish(self) -> None:
         self._call.finish()

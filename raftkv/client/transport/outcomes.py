@@ -187,7 +187,7 @@ def without_password(why: str) -> CallFailed:
     return CallFailed(Failure(Code.UNAVAILABLE, why, Outcome.NOT_APPLIED, lacks_password=True))
 
 
-def too_late(
+def deadline_error(
     why: str, outcome: Outcome = Outcome.NOT_APPLIED, *, kind: type[DeadlineExceeded] = DeadlineExceeded
 ) -> DeadlineExceeded:
     """Return the error for an operation whose deadline has passed."""

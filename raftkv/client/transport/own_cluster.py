@@ -41,7 +41,7 @@ class OwnCluster:
         rule: decides whether another cluster is refused, or followed as a restore.
         history: how far the client has seen the history of this cluster, and of those before it.
         discovery: the endpoints of its members that the client has learned.
-        question: the call that asks a server for its cluster. Unlike `STATUS`, `IDENTIFY` waits for no login or disk.
+        identity_call: the call that asks a server for its cluster. Unlike `STATUS`, `IDENTIFY` waits for no login or disk.
             It is `MEMBERS` if the user may not read the status, which newer versions of etcd show only to root.
         is_hidden: whether the only servers that answer are `HIDDEN`: they reject the login, and so do not name their
             cluster. They are used, so that callers see their errors.
@@ -51,12 +51,12 @@ class OwnCluster:
         self.rule = SameCluster()
         self.history = SeenHistory(_warn_of_loss)
         self.discovery = Discovery()
-        self.question = STATUS
+        self.identity_call = STATUS
         self.is_hidden = False
         self._reported: dict[str, int] = {}
 
     def __reduce__(self) -> tuple[type[OwnCluster], tuple[()]]:
-        """A loaded client begins anew. With protobuf in pure Python, `question` cannot be pickled."""
+        """A loaded client begins anew. With protobuf in pure Python, `identity_call` cannot be pickled."""
         return OwnCluster, ()
 
     @property
@@ -76,7 +76,7 @@ class OwnCluster:
             return Kinship.UNKNOWN
         if self.id in origins or any(map(self.history.knows, origins)):
             return Kinship.RELATED
-        is_etcd = self.question is not IDENTIFY
+        is_etcd = self.identity_call is not IDENTIFY
         return Kinship.UNKNOWN if origins and is_etcd else Kinship.UNRELATED
 
     def adopt(self, cluster_id: int, endpoints: Iterable[str]) -> None:

@@ -32,11 +32,11 @@ from raftkv.client.transport.access import Access
 from raftkv.client.transport.cluster_check import ClusterCheck
 from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.endpoint import LIMIT_MAX_S, Endpoint
-from raftkv.client.transport.outcomes import CLOSED, CallFailed, too_late
+from raftkv.client.transport.outcomes import CLOSED, CallFailed, deadline_error
 from raftkv.client.transport.rights import name_rights_of
 from raftkv.client.transport.silence import Silence
 from raftkv.errors import Outcome, Unavailable
-from raftkv.net.lookup import REFRESH_S, look_ahead
+from raftkv.net.lookup import REFRESH_S, prefetch_addresses
 
 log = logging.getLogger("raftkv.client")
 # Without this handler, Python prints warnings in programs that do not configure logging.
@@ -149,7 +149,7 @@ class Pool:
             pool.addresses = addresses
             pool.silence.count_endpoints(len(addresses))
             pool._next = 0 if pool.current is None else pool._place_of(pool.current.address, 1)
-        look_ahead(self._access.names)
+        prefetch_addresses(self._access.names)
 
     def usable(self) -> Connection | None:
         """Return the connection for new calls. After None, ask again at the next change."""
@@ -241,9 +241,9 @@ class Pool:
         """Close a connection after its last call."""
         connection.retired = True
         connection.keep(is_kept=False)
-        self.landed(connection)
+        self.close_if_drained(connection)
 
-    def landed(self, connection: Connection) -> None:
+    def close_if_drained(self, connection: Connection) -> None:
         """Close a connection if it is retired and has no calls in flight."""
         if connection.retired and not connection.batches_in_flight and not connection.unary_calls_in_flight:
             self._close_later(connection)
@@ -277,7 +277,7 @@ class Pool:
 
     def _look_ahead(self) -> None:
         """Keep the addresses of all endpoints current, because a failover might find no name server."""
-        look_ahead(self._access.names)
+        prefetch_addresses(self._access.names)
         self._next_lookup = asyncio.get_running_loop().call_later(REFRESH_S, self._look_ahead)
 
     # Attempts to connect.
@@ -512,7 +512,7 @@ async def ask_one(pool: Pool, operation: Operation[T], address: str, timeout: fl
     connection = pool.open(address)
     connection.unary_calls_in_flight += 1
     connection.retired = True  # Close the connection after this call.
-    connection.is_patient = True
+    connection.waits_for_password = True
     is_sent = False
     try:
         async with asyncio.timeout(timeout):
@@ -525,11 +525,11 @@ async def ask_one(pool: Pool, operation: Operation[T], address: str, timeout: fl
         operation.in_doubt = is_sent and not operation.kind.reads
         if isinstance(end, asyncio.CancelledError):
             raise
-        raise too_late(f"no answer from {address}", operation.outcome_unsent) from None
+        raise deadline_error(f"no answer from {address}", operation.outcome_unsent) from None
     except CallFailed as failed:
         error = failed.failure.error(operation)
         name_rights_of(operation, error, connection.access)
         raise error from failed
     finally:
         connection.unary_calls_in_flight -= 1
-        pool.landed(connection)
+        pool.close_if_drained(connection)

@@ -35,7 +35,7 @@ class RenewalStream:
         assert self.is_open, "a renewal for a stream that has ended"
         answered: asyncio.Future[bytes | End] = asyncio.get_running_loop().create_future()
         self._awaited.append(answered)
-        self._call.say(request)
+        self._call.send_message(request)
         await asyncio.wait([answered], timeout=timeout)
         if not answered.done():
             self._call.cancel()
@@ -66,7 +66,7 @@ async def first_response(call: GrpcCall, request: bytes, timeout: float) -> byte
     Renewals through etcd's proxy need this. It answers those on one stream in any order, and renews while that is open.
     """
     try:
-        call.say(request)
+        call.send_message(request)
         async with asyncio.timeout(timeout):
             response = await call.read()
     except TimeoutError:

@@ -16,10 +16,10 @@ from typing import Any, Final, Protocol
 from raftkv.client import calls
 from raftkv.client.calls import Key, to_bytes
 from raftkv.client.closing import AsyncFeed, Closing
-from raftkv.client.limits import checked_patience
+from raftkv.client.limits import checked_wait_limit
 from raftkv.client.pages import Pages
-from raftkv.client.sending import SendingClient, take_error
-from raftkv.client.threads.forwarding import described_by, finished, forwarded, settled
+from raftkv.client.sending import SendingClient, mark_error_retrieved
+from raftkv.client.threads.forwarding import finished, forwarded_property, settled, with_docstring_of
 from raftkv.client.threads.loop_calls import countdown
 from raftkv.client.transport.engine import Engine
 from raftkv.client.values import KeyValue
@@ -72,7 +72,7 @@ class AsyncFollow(AsyncFeed[WatchBatch]):
                 passed to `follow`.
             Cancelled: this object or its client is closed.
         """
-        left_s = countdown(checked_patience(timeout))
+        left_s = countdown(checked_wait_limit(timeout))
         while True:
             if self._watch is None:
                 batch = await self._read(timeout, left_s)
@@ -122,14 +122,14 @@ class Follow(Closing, Iterator[WatchBatch]):
     def __init__(self, client: FollowingClient, where: dict[str, Any], revision: int, timeout: float) -> None:
         self._inner = AsyncFollow(client, where, revision, timeout)
 
-    state: Final[dict[bytes, KeyValue]] = forwarded(AsyncFollow.state)
-    revision: Final[int] = forwarded(AsyncFollow.revision)
+    state: Final[dict[bytes, KeyValue]] = forwarded_property(AsyncFollow.state)
+    revision: Final[int] = forwarded_property(AsyncFollow.revision)
 
-    @described_by(AsyncFollow.next)
+    @with_docstring_of(AsyncFollow.next)
     def next(self, *, timeout: Duration | None = None) -> WatchBatch:
         return finished(self._inner.next(timeout=timeout))
 
-    @described_by(AsyncFollow.close)
+    @with_docstring_of(AsyncFollow.close)
     def close(self) -> None:
         finished(self._inner.close())
 
@@ -166,11 +166,11 @@ class StateReading:
             DeadlineExceeded: the read was not finished in time, and continues in the background.
             RequestError: the read was rejected, or no server has answered in time.
         """
-        limit = checked_patience(timeout)
+        limit = checked_wait_limit(timeout)
         task = self._task
         if task is None or self._engine is not engine:  # In a forked child, the old task cannot continue.
             task = self._task = asyncio.get_running_loop().create_task(self._read(engine, revision))
-            task.add_done_callback(take_error)
+            task.add_done_callback(mark_error_retrieved)
             self._engine = engine
         await asyncio.wait((task,), timeout=limit or None)  # Zero waits for the server's response.
         if not task.done():

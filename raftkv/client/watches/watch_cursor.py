@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Any, Final, Literal
 
-from raftkv.client.calls import Key, key_value, span, to_bytes, whole
+from raftkv.client.calls import Key, checked_int, key_value, span, to_bytes
 from raftkv.client.values import KeyValue
 from raftkv.errors import (
     COMPACTED,
@@ -123,7 +123,7 @@ def watch_request(
     """
     if key is None and prefix is None:
         raise ConfigError("watch needs a key or a prefix")
-    if whole("revision", revision) < 0:
+    if checked_int("revision", revision) < 0:
         raise ConfigError(f"revision is {revision}; it must be 0 (from now on) or the first revision to receive")
     if only is not None and only not in _FILTERS:
         raise ConfigError(f"only is {only!r}; allowed: put, delete, or None for both")

@@ -138,7 +138,7 @@ class WatchPool:
             self._was_used = True
             connection.unary_calls_in_flight -= 1
             if not self.is_closed:
-                self._pool.landed(connection)
+                self._pool.close_if_drained(connection)
 
     def _end_waits(self, silent: Connection) -> None:
         for ending, connection in self._waits.items():
@@ -164,7 +164,7 @@ class WatchPool:
             return
         if is_failure:  # After a failure, open new watches at the next endpoint that answers.
             self._pool.reject(connection)
-        self._pool.landed(connection)
+        self._pool.close_if_drained(connection)
 
     def suspect(self, address: str) -> None:
         """Try to move all watches away from a server, because it has stopped responding to other requests."""
@@ -266,7 +266,7 @@ class WatchPool:
             doubting.cancel()
             connection.unary_calls_in_flight -= 1
             if not self.is_closed:
-                self._pool.landed(connection)
+                self._pool.close_if_drained(connection)
 
     async def _doubt_while_silent(self, connection: Connection, asked_at: float) -> None:
         while connection is self._pool.current:

@@ -135,7 +135,7 @@ class WatchStream:
     @property
     def oldest(self) -> WatchCursor | None:
         """The position that a compaction would pass first, of the watches that have one."""
-        cursors = (place.watcher.cursor for place in self._places)
+        cursors = (subscription.watcher.cursor for subscription in self._places)
         return min((one for one in cursors if one.resumes_at), key=lambda one: one.resumes_at, default=None)
 
     def is_usable(self, connection: Connection) -> bool:
@@ -145,29 +145,29 @@ class WatchStream:
     def add(self, watcher: Watcher, create_request: bytes) -> Subscription:
         """Begin a watch. The caller must check first that the stream is open."""
         assert self.is_open, "a watch for a stream that has ended"
-        place = Subscription(self, watcher)
-        self._places[place] = None
-        self._unanswered.append(place)
-        self._call.say(create_request)
-        return place
+        subscription = Subscription(self, watcher)
+        self._places[subscription] = None
+        self._unanswered.append(subscription)
+        self._call.send_message(create_request)
+        return subscription
 
-    def left(self, place: Subscription) -> None:
+    def left(self, subscription: Subscription) -> None:
         """Called by `Subscription.leave`."""
-        self._places.pop(place, None)
-        self._asking.discard(place)
-        self._asking_next.discard(place)
+        self._places.pop(subscription, None)
+        self._asking.discard(subscription)
+        self._asking_next.discard(subscription)
         if not self.is_open:
             return
         if not self._places:
             self._finish(None)
-        elif place.watch_id in self._by_id and not place.is_pausing:
-            self.cancel(place.watch_id)
+        elif subscription.watch_id in self._by_id and not subscription.is_pausing:
+            self.cancel(subscription.watch_id)
 
-    def request_progress(self, place: Subscription) -> None:
+    def request_progress(self, subscription: Subscription) -> None:
         """Called by `Subscription.request_progress`."""
         if not self.is_open:
             return
-        self._asking_next.add(place)
+        self._asking_next.add(subscription)
         if not self._asking:
             self._ask_for_progress()
 
@@ -183,15 +183,15 @@ class WatchStream:
         self._asking, self._asking_next = self._asking | self._asking_next, set()
         if self._asking:
             self._progress_timer = asyncio.get_running_loop().call_later(PROGRESS_S, self._progress_is_late)
-            self._call.say(_PROGRESS_REQUEST)
+            self._call.send_message(_PROGRESS_REQUEST)
 
     def _progress_is_late(self) -> None:
         if not self._is_shared:
             self._ask_for_progress()
             return
         asking, self._asking, self._asking_next = self._asking | self._asking_next, set(), set()
-        for place in asking:
-            place.watcher.on_disconnect(None)
+        for subscription in asking:
+            subscription.watcher.on_disconnect(None)
 
     def _stop_progress_timer(self) -> None:
         if self._progress_timer is not None:
@@ -201,7 +201,7 @@ class WatchStream:
     def cancel(self, watch_id: int) -> None:
         """End a watch at the server."""
         request = rpc_pb2.WatchRequest(cancel_request=rpc_pb2.WatchCancelRequest(watch_id=watch_id))
-        self._call.say(request.SerializeToString())
+        self._call.send_message(request.SerializeToString())
 
     def _receive(self, raw: bytes) -> None:
         try:
@@ -215,35 +215,35 @@ class WatchStream:
         elif response.watch_id == ALL_WATCHES:
             asked, self._asking = self._asking, set()
             self._ask_for_progress()
-            for place in asked:
-                place.watcher.on_response(response)
+            for subscription in asked:
+                subscription.watcher.on_response(response)
         else:
             self._on_response(self._by_id.get(response.watch_id), response)
 
-    def _on_response(self, place: Subscription | None, response: rpc_pb2.WatchResponse) -> None:
+    def _on_response(self, subscription: Subscription | None, response: rpc_pb2.WatchResponse) -> None:
         if response.canceled:
             self._by_id.pop(response.watch_id, None)
             if response.compact_revision:  # Otherwise, etcd keeps the watch, and reports no progress on this stream.
                 self.cancel(response.watch_id)
-        if place is None or place.is_left:
+        if subscription is None or subscription.is_left:
             return
-        if response.canceled and place.is_pausing:
-            place.watcher.on_disconnect(None)
+        if response.canceled and subscription.is_pausing:
+            subscription.watcher.on_disconnect(None)
         else:
-            place.watcher.on_response(response)
+            subscription.watcher.on_response(response)
 
     def _created(self, response: rpc_pb2.WatchResponse) -> None:
         """Process the response to a create request; `canceled` means that it was rejected."""
         if not self._unanswered:
             return
-        place = self._unanswered.popleft()
+        subscription = self._unanswered.popleft()
         if not response.canceled:
-            place.watch_id = response.watch_id
-            self._by_id[response.watch_id] = place
-            if place.is_left:
+            subscription.watch_id = response.watch_id
+            self._by_id[response.watch_id] = subscription
+            if subscription.is_left:
                 self.cancel(response.watch_id)
-        if not place.is_left:
-            place.watcher.on_response(response)
+        if not subscription.is_left:
+            subscription.watcher.on_response(response)
 
     def _finish(self, end: End | None) -> None:
         """End the call and its watches. `end` is None if the client ends it, because no watch is left."""
@@ -253,6 +253,6 @@ class WatchStream:
         self._stop_progress_timer()
         self._call.cancel()
         self._on_end(self, end is not None)
-        for place in list(self._places):
+        for subscription in list(self._places):
             assert end is not None, "a stream with watches ended without a status"
-            place.watcher.on_disconnect(end)
+            subscription.watcher.on_disconnect(end)

@@ -98,7 +98,7 @@ class WatchTask:
         self._room = asyncio.Event()
         self._pool: WatchPool | None = None
         self._task: asyncio.Task[None] | None = None
-        self._place: Subscription | None = None
+        self._subscription: Subscription | None = None
         """The watch on the current server's stream."""
         self._checking: asyncio.Task[None] | None = None
         self._left: asyncio.Future[End | RequestError | None]
@@ -139,8 +139,8 @@ class WatchTask:
     def request_progress(self) -> None:
         """Request the server's current revision. If this server fails, the next server receives the request."""
         self._is_owed_progress = True
-        if self._place is not None:
-            self._place.request_progress()
+        if self._subscription is not None:
+            self._subscription.request_progress()
 
     def cancel(self) -> None:
         """End the watch without waiting."""
@@ -194,17 +194,17 @@ class WatchTask:
     async def _follow(self, stream: WatchStream) -> bool:
         """Receive events until the stream ends or the buffer is full. Returns whether the server accepted the watch."""
         self._left = asyncio.get_running_loop().create_future()
-        place = self._place = stream.add(self, self.cursor.request())
+        subscription = self._subscription = stream.add(self, self.cursor.request())
         if self._is_owed_progress:
-            place.request_progress()
+            subscription.request_progress()
         try:
             why = await self._left
         finally:
-            place.leave()
+            subscription.leave()
             if self._checking is not None:
                 self._checking.cancel()
                 self._checking = None
-            self._place, self.cursor.is_interrupted = None, self.cursor.is_created
+            self._subscription, self.cursor.is_interrupted = None, self.cursor.is_created
         if why is None:
             while not self.buffer.has_room:
                 self._room.clear()
@@ -217,7 +217,7 @@ class WatchTask:
                 name_right(Right("read", self.cursor.key, self.cursor.end), error, stream.connection.access)
                 raise error
             self.last_error = f"{stream.connection.address}: {error.message}"
-        return place.watch_id is not None
+        return subscription.watch_id is not None
 
     async def _check_store(self, connection: Connection) -> None:
         """End the watch if the whole store is behind it. It would silently miss the changes up to its position."""
@@ -241,15 +241,15 @@ class WatchTask:
         except RequestError as error:
             self._leave(error)
             return
-        if response.created and self.cursor.is_ahead_of_server and self._place is not None:
-            self._checking = asyncio.create_task(self._check_store(self._place.connection))
+        if response.created and self.cursor.is_ahead_of_server and self._subscription is not None:
+            self._checking = asyncio.create_task(self._check_store(self._subscription.connection))
         for batch in batches:
             self.buffer.append(batch)
         if response.watch_id == ALL_WATCHES:
             self._is_owed_progress = False
         self._changed.set()
-        if self.buffer.is_full and self._place is not None:
-            self._place.pause()
+        if self.buffer.is_full and self._subscription is not None:
+            self._subscription.pause()
 
     def on_disconnect(self, end: End | None) -> None:
         """See `Watcher.on_disconnect`."""
@@ -257,8 +257,8 @@ class WatchTask:
 
     def _leave(self, why: End | RequestError | None) -> None:
         """Leave the stream at once, and ignore later responses."""
-        if self._place is not None:
-            self._place.leave()
+        if self._subscription is not None:
+            self._subscription.leave()
         if not self._left.done():
             self._left.set_result(why)
 

@@ -14,9 +14,9 @@ from typing import Any, Self, TypeVar
 
 from raftkv.client import calls
 from raftkv.client.closing import AsyncFeed, Feed
-from raftkv.client.limits import checked_patience
-from raftkv.client.threads.check_monkeypatching import stays_here
-from raftkv.client.threads.forwarding import described_by
+from raftkv.client.limits import checked_wait_limit
+from raftkv.client.threads.check_monkeypatching import refuse_pickling
+from raftkv.client.threads.forwarding import with_docstring_of
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.engine import Engine
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchCursor
@@ -107,7 +107,7 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
             RequestError: the server rejected the watch.
         """
         task = self._task
-        seconds = checked_patience(timeout)
+        seconds = checked_wait_limit(timeout)
         if seconds == 0 and not self._cursor.is_created and not self._closed:
             await self.start()  # Zero waits for a server, but not for an event.
         limit = asyncio.timeout(seconds)
@@ -167,7 +167,7 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
             with contextlib.suppress(RuntimeError):  # The event loop is closed, and the task has ended with it.
                 self._loop.call_soon_threadsafe(self._task.cancel)  # `__del__` can run on any thread.
 
-    __reduce__ = stays_here
+    __reduce__ = refuse_pickling
 
     def __repr__(self) -> str:
         state = "closed" if self._closed else f"at revision {self.revision}" if self.revision else "not begun"
@@ -222,7 +222,7 @@ class Watch(Feed[WatchBatch]):
             return self._given_revision
         return max(self._given_revision, watch.revision)
 
-    @described_by(AsyncWatch.next)
+    @with_docstring_of(AsyncWatch.next)
     def next(self, *, timeout: Duration | None = None) -> WatchBatch:
         if not self._batches:
 
@@ -237,11 +237,11 @@ class Watch(Feed[WatchBatch]):
         self._given_revision = max(self._given_revision, batch.revision)
         return batch
 
-    @described_by(AsyncWatch.request_progress)
+    @with_docstring_of(AsyncWatch.request_progress)
     def request_progress(self) -> None:
         self._run(AsyncWatch.request_progress, self._timeout)
 
-    @described_by(AsyncWatch.close)
+    @with_docstring_of(AsyncWatch.close)
     def close(self) -> None:
         if not self._closed:
             self._closed = True
@@ -261,7 +261,7 @@ class Watch(Feed[WatchBatch]):
             raise
         return self
 
-    __reduce__ = stays_here
+    __reduce__ = refuse_pickling
 
     def __repr__(self) -> str:
         return f"<raftkv watch of {self._cursor.subject}{' (closed)' if self._closed else ''}>"

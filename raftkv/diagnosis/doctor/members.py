@@ -1,7 +1,7 @@
 """Checks for members that are unavailable, lagging, unhealthy, outdated, badly connected, or configured differently
 from the others. `quorum.py` checks what the problems of single members mean for the quorum.
 
-For `raftkv doctor`. `cluster.spare` is the number of further failures that the cluster tolerates. A `Hindrance` is the
+For `raftkv doctor`. `cluster.spare` is the number of further failures that the cluster tolerates. A `FailureKind` is the
 kind of a connection error, and `trouble` is its text.
 """
 
@@ -16,7 +16,7 @@ from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding, Level
 from raftkv.diagnosis.doctor.machines import space_remedy
 from raftkv.diagnosis.doctor.symptoms import crash_loop, lag_with_cause, slow_link
-from raftkv.net.hindrance import Hindrance
+from raftkv.net.hindrance import FailureKind
 from raftkv.pb import rpc_pb2
 from raftkv.raft.types import NodeId
 from raftkv.wording import listed
@@ -56,16 +56,16 @@ def _missing(cluster: Cluster) -> Iterator[Finding]:
 def _out_of_reach(cluster: Cluster) -> Iterator[Finding]:
     """Report members that the other members can reach, but the caller cannot. `_cut` reports a member's broken links."""
     for member in cluster.members:
-        if not member.is_heard or frozenset({cluster.observer, member.node}) in broken_links(cluster):
+        if not member.reaches_peers or frozenset({cluster.observer, member.node}) in broken_links(cluster):
             continue
         what = f"{member.name} does not answer from here: {member.trouble}"
         caller = cluster.name_of(cluster.observer) if cluster.observer else "clients like this one"
         why, mend = f"the other members can reach it, but {caller} cannot", _access_remedy(cluster, member)
-        if member.hindrance is Hindrance.SILENCE and member.is_trailing:
+        if member.hindrance is FailureKind.SILENCE and member.is_lagging:
             what = f"{member.name} is too slow to answer: {member.trouble}"
             why = "it also answers the leader late, so its network link or its host is overloaded"
             mend = f"check the bandwidth and the processor load of the host of {member.name}"
-        elif member.hindrance is Hindrance.NOT_CAUGHT_UP:
+        elif member.hindrance is FailureKind.NOT_CAUGHT_UP:
             what = f"{member.name} gives no report until it has caught up"
             why = "it does not know the users yet, so it sends all clients to the other members"
             mend = "wait; if it makes no progress, see its log"
@@ -76,18 +76,18 @@ def _access_remedy(cluster: Cluster, member: Member) -> str:
     match member.hindrance:
         case _ if cluster.observer:
             return CHECK_NETWORK
-        case Hindrance.ONLY_PLAIN:
+        case FailureKind.ONLY_PLAIN:
             return f"give {member.name} a certificate, and an https:// URL in --advertise-client-urls"
-        case Hindrance.TLS | Hindrance.HUNG_UP:
+        case FailureKind.TLS | FailureKind.HUNG_UP:
             return f"check the certificate of {member.name} (--cert-file), and those given here: --cacert, --cert, --key; or give --secret-file"
-        case Hindrance.LOGIN:
+        case FailureKind.LOGIN:
             return "log in as a user with the role root or raftkv-monitor: --user NAME:PASSWORD"
     return f"check the client URLs of {member.name}, and the network path to them: raftkv member list"
 
 
 def _trailing(cluster: Cluster) -> Iterator[Finding]:
     for member in cluster.members:
-        if member.is_trailing and not member.is_silent:
+        if member.is_lagging and not member.is_silent:
             yield Finding(
                 check="lag",
                 what=f"{member.name} is {lag_with_cause(member)}",
@@ -153,7 +153,7 @@ def _no_space(cluster: Cluster, node: NodeId) -> tuple[str, str]:
         report.storage.database_bytes_in_use >= NOSPACE_ENDS_AT * report.storage.quota_bytes
         for report in cluster.reports
     )
-    is_unknown = member is not None and member.report is None and member.is_heard
+    is_unknown = member is not None and member.report is None and member.reaches_peers
     if not is_any_full and any(
         memory_share(one, one.storage.memory_bytes) >= NOSPACE_ENDS_AT for one in cluster.reports
     ):

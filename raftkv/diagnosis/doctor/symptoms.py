@@ -34,7 +34,7 @@ def symptoms(cluster: Cluster, member: Member) -> Iterator[str]:
         yield "has no contact with a quorum"
     if any(one.alarm == NOSPACE for one in report.alarms):
         yield "refuses puts: NOSPACE"
-    if member.is_trailing:
+    if member.is_lagging:
         yield lag_of(member.lag) if report.reasons else lag_with_cause(member)
     elif (backlog_s := report.pacing.applying) > LAG_MAX_S:
         yield f"needs {duration(backlog_s)} to apply its entries"

@@ -92,7 +92,7 @@ def later_record_remedy(cluster: Cluster) -> str:
     if record is None:
         return ""
     command = f"raftkv tie-breaker set {quote(record.address)}"
-    missing = [one.name for one in cluster.members if one.answer is None and one.was_started and not one.is_heard]
+    missing = [one.name for one in cluster.members if one.answer is None and one.was_started and not one.reaches_peers]
     if not missing:
         return command
     return (

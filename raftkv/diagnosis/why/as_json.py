@@ -11,7 +11,7 @@ from typing import Any
 from raftkv.diagnosis.why import narration
 from raftkv.diagnosis.why.explanation import Failover
 from raftkv.diagnosis.why.incidents import Absence
-from raftkv.diagnosis.why.timeline import Placed
+from raftkv.diagnosis.why.timeline import TimelineEvent
 
 
 def failover_as_json(failover: Failover) -> dict[str, Any]:
@@ -46,7 +46,7 @@ def absence_as_json(one: Absence) -> dict[str, Any]:
     }
 
 
-def exchange_as_json(event: Placed) -> dict[str, Any]:
+def exchange_as_json(event: TimelineEvent) -> dict[str, Any]:
     """Convert an automatic repair: a new voter was promoted, or a member copied its lost data from the others."""
     return {
         "at": event.at,
@@ -57,7 +57,7 @@ def exchange_as_json(event: Placed) -> dict[str, Any]:
     }
 
 
-def event_as_json(event: Placed) -> dict[str, Any]:
+def event_as_json(event: TimelineEvent) -> dict[str, Any]:
     one = event.event
     return {
         "at": event.at,

@@ -20,7 +20,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 
-from raftkv.diagnosis.why.timeline import Placed, Timeline
+from raftkv.diagnosis.why.timeline import Timeline, TimelineEvent
 from raftkv.wording import listed
 
 BEFORE_S = 60.0
@@ -131,17 +131,17 @@ class Failover:
     detail: str = ""
     minority: tuple[str, ...] = ()
     recordless: tuple[str, ...] = ()
-    events: tuple[Placed, ...] = ()
+    events: tuple[TimelineEvent, ...] = ()
 
 
-def voters_told(event: Placed) -> set[str]:
+def voters_listed(event: TimelineEvent) -> set[str]:
     """Return the voters that an event of the kind `start` or `members` lists; an empty set for other events."""
     return {node for group in _VOTERS for node in event.get(group, ())} if event.kind in ("start", "members") else set()
 
 
-def members_told(event: Placed) -> set[str]:
+def members_listed(event: TimelineEvent) -> set[str]:
     """Return the members that an event of the kind `start` or `members` lists; an empty set for other events."""
-    return voters_told(event) | set(event.get("learners", ())) if event.kind in ("start", "members") else set()
+    return voters_listed(event) | set(event.get("learners", ())) if event.kind in ("start", "members") else set()
 
 
 def explain(timeline: Timeline, previous: Leadership | None, current: Leadership | None, end: int) -> Failover:
@@ -167,10 +167,10 @@ class _Explanation:
         between = timeline.events[start:stop]
         begin = self._leaderless_since(between) - BEFORE_S if current else float("-inf")
         self._whole_before = [event for event in between if event.at >= begin]
-        self._before = [event for event in self._whole_before if not self._is_news_of_previous(event)]
+        self._before = [event for event in self._whole_before if not self._names_old_leader(event)]
         self._after = timeline.events[stop:end]
         self._until_new = timeline.events[:stop]
-        self._members = next(filter(None, map(members_told, reversed(self._until_new))), self._nodes)
+        self._members = next(filter(None, map(members_listed, reversed(self._until_new))), self._nodes)
         self._lost_half = self._find_lost_half()
         self._quorum_loss = self._find_quorum_loss()
         self._gone = self._lost_half or self._find_unresponsive() or {self._old}
@@ -185,13 +185,13 @@ class _Explanation:
         silent_s = self._silence()
         outage_s = self._outage(cause, silent_s)
         began_at = events[0].at if events else self._stop_at
-        polls = [int(event.get("for_term", 0)) for event in self._before if event.kind == "campaign"]
+        campaigns = [int(event.get("for_term", 0)) for event in self._before if event.kind == "campaign"]
         return Failover(
             cause=cause,
             detail=detail,
             previous=self._old,
             leader=current.leader if current else "",
-            term=current.term if current else max(polls, default=0),
+            term=current.term if current else max(campaigns, default=0),
             began_at=min(began_at, self._stop_at - outage_s) if current and outage_s is not None else began_at,
             led_at=current.at if current else None,
             outage_s=outage_s,
@@ -204,7 +204,7 @@ class _Explanation:
             events=tuple(events),
         )
 
-    def _leaderless_since(self, events: Sequence[Placed]) -> float:
+    def _leaderless_since(self, events: Sequence[TimelineEvent]) -> float:
         """Return when the last node noticed that there was no leader. The first node would be misleading, because a
         partitioned node can lose its leader long before the failover.
         """
@@ -247,8 +247,8 @@ class _Explanation:
             return Cause.NO_QUORUM, listed(sorted(self._find_unresponsive()))
         cause = self._why_it_stepped_down()
         if cause is Cause.SILENT:
-            poll = self._first_poll()
-            link = (poll.get("links") or {}).get(self._old, "up") if poll else "up"
+            campaign = self._first_campaign()
+            link = (campaign.get("links") or {}).get(self._old, "up") if campaign else "up"
             return cause, "" if link == "up" else str(link)
         return cause, self._direction() if cause is Cause.CUT_OFF else ""
 
@@ -280,18 +280,18 @@ class _Explanation:
         won = self._won()
         return self._voters_at(won) - set(won.get("half", ())) if won else set()
 
-    def _won(self) -> Placed | None:
+    def _won(self) -> TimelineEvent | None:
         """Return the last event in which the tie-breaker let half of the voters continue."""
         won = [event for event in self._before if event.kind == "tie-break" and event.get("state") == "won"]
         return won[-1] if won else None
 
-    def _voters_at(self, event: Placed) -> set[str]:
+    def _voters_at(self, event: TimelineEvent) -> set[str]:
         """Return the voters that the node which recorded `event` knew at that time."""
         earlier = self._until_new[: self._until_new.index(event)]
-        own = (voters_told(one) for one in reversed(earlier) if one.node == event.node)
+        own = (voters_listed(one) for one in reversed(earlier) if one.node == event.node)
         return next(filter(None, own), self._members)
 
-    def _find_quorum_loss(self) -> Placed | None:
+    def _find_quorum_loss(self) -> TimelineEvent | None:
         """Return the event in which the old leader stepped down because too few nodes responded. Return None if the
         others could elect a leader without it: in that case it was partitioned, and the cluster kept its quorum.
         """
@@ -305,7 +305,7 @@ class _Explanation:
         others = voters - {self._old} - self._returned_after(loss)
         return loss if 2 * len(others) <= len(voters) else None
 
-    def _returned_after(self, loss: Placed) -> set[str]:
+    def _returned_after(self, loss: TimelineEvent) -> set[str]:
         """Return the nodes that, by their own records, were down or hung when the old leader lost its quorum."""
         later = [event for event in self._before if event.node != self._old and event.at >= loss.at]
         return {
@@ -327,12 +327,12 @@ class _Explanation:
         found = voters & (unconnected | self._returned_after(loss))
         return found if 2 * len(voters - found) <= len(voters) else set()
 
-    def _find_last_loss(self) -> Placed | None:
+    def _find_last_loss(self) -> TimelineEvent | None:
         """Return the event that ended the service: the old leader lost its connection to the last of the members in
         `_gone`. Return None unless its record shows a lost connection to each of them.
         """
         end = self._won() if self._lost_half else self._quorum_loss
-        lost: dict[str, Placed] = {}
+        lost: dict[str, TimelineEvent] = {}
         for event in self._until_new[: self._until_new.index(end)] if end else ():
             if event.node == self._old and event.kind == "peer" and event.get("peer") in self._gone:
                 if event.get("state") == "connected":
@@ -342,7 +342,10 @@ class _Explanation:
         return max(lost.values(), key=lambda event: event.at) if lost.keys() == self._gone else None
 
     def _why_it_stepped_down(self) -> Cause:
-        own = [*self._of_old("step-down"), *(event for event in self._first_words() if event.kind == "step-down")]
+        own = [
+            *self._of_old("step-down"),
+            *(event for event in self._old_leader_events_after() if event.kind == "step-down"),
+        ]
         causes = {event.get("cause") for event in own if event.get("role") == "leader"}
         if "removed" in causes:
             return Cause.REMOVED
@@ -354,8 +357,8 @@ class _Explanation:
 
     def _direction(self) -> str:
         """Find out in which direction messages were lost while the old leader was partitioned from the others."""
-        poll = self._first_poll()
-        if poll is not None and any(event.at >= poll.at for event in self._of_old("answer")):
+        campaign = self._first_campaign()
+        if campaign is not None and any(event.at >= campaign.at for event in self._of_old("answer")):
             return UNHEARD
         if any(event.kind == "resigned" for event in self._before):
             return DEAF
@@ -365,13 +368,13 @@ class _Explanation:
         """Return since when each voter hung, if a quorum did so until the first request for votes. The old leader had
         no quorum then, even if its record is missing.
         """
-        poll = self._first_poll()
-        if poll is None or self._quorum_loss is not None:
+        campaign = self._first_campaign()
+        if campaign is None or self._quorum_loss is not None:
             return {}
-        stalls = (one for one in self._before if one.kind == "held-up" and one.at > poll.at - TOGETHER_S)
+        stalls = (one for one in self._before if one.kind == "held-up" and one.at > campaign.at - TOGETHER_S)
         since = {one.node: one.at - one.get("lag_ms", 0) / 1000 for one in stalls}
-        voters = self._voters_at(poll)
-        found = {node: at for node, at in since.items() if node in voters - {self._old} and at < poll.at - AFTER_S}
+        voters = self._voters_at(campaign)
+        found = {node: at for node, at in since.items() if node in voters - {self._old} and at < campaign.at - AFTER_S}
         return found if 2 * len(found) > len(voters) else {}
 
     def _everybody_started(self) -> bool:
@@ -381,7 +384,7 @@ class _Explanation:
         for event in self._whole_before:
             if event.kind == "start":
                 started.add(event.node)
-            elif self._is_news_of_previous(event):
+            elif self._names_old_leader(event):
                 started.discard(event.node)
         return len(everybody) > 1 and started >= everybody
 
@@ -403,7 +406,10 @@ class _Explanation:
 
     def _is_dead(self) -> bool:
         """Return whether another node found the old leader dead, or the old leader restarted without a regular stop."""
-        starts = [*self._of_old("start"), *(event for event in self._first_words() if event.kind == "start")]
+        starts = [
+            *self._of_old("start"),
+            *(event for event in self._old_leader_events_after() if event.kind == "start"),
+        ]
         return any(self._is_loss(event, "dead") and event.get("peer") == self._old for event in self._before) or any(
             (event.get("previous") or {}).get("ended") == "without a stop" for event in starts
         )
@@ -411,7 +417,7 @@ class _Explanation:
     def _stood_still(self) -> float | None:
         """Return how long the old leader's event loop was blocked during the election, by its own record."""
         silent_s = self._silence() or 0.0
-        for event in [*self._of_old("held-up"), *self._first_words()]:
+        for event in [*self._of_old("held-up"), *self._old_leader_events_after()]:
             lag_s = float(event.get("lag_ms", 0)) / 1000
             is_then = self._stop_at - silent_s - lag_s - 1.0 <= event.at - lag_s <= self._stop_at
             if (
@@ -423,7 +429,7 @@ class _Explanation:
                 return lag_s
         return None
 
-    def _first_words(self) -> Iterator[Placed]:
+    def _old_leader_events_after(self) -> Iterator[TimelineEvent]:
         """Yield the old leader's events after the election, until it restarts, requests votes or follows a leader."""
         for event in self._after:
             if event.node == self._old:
@@ -457,10 +463,10 @@ class _Explanation:
         if cause in (Cause.DIED, Cause.FAILED, Cause.STOPPED) and lost:
             own = [event for event in lost if event.node == current.leader]
             return max(0.0, current.at - (own or lost)[0].at)
-        poll = self._first_poll()
+        campaign = self._first_campaign()
         unheard_s = self._unheard()
-        if poll is not None and silent_s is not None:
-            return max(0.0, current.at - poll.at + silent_s, unheard_s)
+        if campaign is not None and silent_s is not None:
+            return max(0.0, current.at - campaign.at + silent_s, unheard_s)
         if unheard_s:
             return unheard_s
         steps = [event for event in self._of_old("step-down") if event.get("role") == "leader"]
@@ -469,17 +475,17 @@ class _Explanation:
 
     def _silence(self) -> float | None:
         """Return the time from the old leader's last message to the first request for votes."""
-        poll = self._first_poll()
-        if poll is None or poll.node == self._old:
+        campaign = self._first_campaign()
+        if campaign is None or campaign.node == self._old:
             return None
-        heard_ms = (poll.get("heard_ms") or {}).get(self._old)
-        if heard_ms is None and poll.get("leader") == self._old:
-            heard_ms = poll.get("silent_ms")
+        heard_ms = (campaign.get("heard_ms") or {}).get(self._old)
+        if heard_ms is None and campaign.get("leader") == self._old:
+            heard_ms = campaign.get("silent_ms")
         return None if heard_ms is None else float(heard_ms) / 1000
 
     def _unheard(self) -> float:
         """Return the time from the old leader's last contact with a quorum until the election; 0 if unknown."""
-        for event in [*self._of_old("step-down"), *self._first_words()]:
+        for event in [*self._of_old("step-down"), *self._old_leader_events_after()]:
             if event.kind == "step-down" and event.get("cause") == "no quorum" and self._current:
                 heard_ms = sorted(float(ms) for ms in (event.get("heard_ms") or {}).values() if ms is not None)
                 needed = len(event.get("links") or {}) + 1
@@ -488,12 +494,12 @@ class _Explanation:
                     return max(0.0, self._current.at - event.at + heard_ms[others - 1] / 1000)
         return 0.0
 
-    def _first_poll(self) -> Placed | None:
+    def _first_campaign(self) -> TimelineEvent | None:
         """Return the new leader's first request for votes, or another node's if the new leader has no record."""
-        polls = [event for event in self._before if event.kind == "campaign" and self._is_lasting(event)]
-        polls = [event for event in polls if event.get("cause") not in ("transfer", "pre-votes")]
-        own = [event for event in polls if self._current and event.node == self._current.leader]
-        return next(iter(own or polls), None)
+        campaigns = [event for event in self._before if event.kind == "campaign" and self._is_lasting(event)]
+        campaigns = [event for event in campaigns if event.get("cause") not in ("transfer", "pre-votes")]
+        own = [event for event in campaigns if self._current and event.node == self._current.leader]
+        return next(iter(own or campaigns), None)
 
     def _known(self) -> float | None:
         current = self._current
@@ -505,7 +511,7 @@ class _Explanation:
 
     # --- selection of events ------------------------------------------------------------------------------------------
 
-    def _story(self, cause: Cause) -> list[Placed]:
+    def _story(self, cause: Cause) -> list[TimelineEvent]:
         """Return the events from the first sign of trouble to the old leader's first event after the failover."""
         if cause is Cause.STARTED:
             last_starts = {event.node: at for at, event in enumerate(self._before) if event.kind == "start"}
@@ -514,7 +520,11 @@ class _Explanation:
         else:
             first = next((at for at, event in enumerate(self._before) if self._is_sign(event)), len(self._before))
             before = [event for event in self._before[first:] if self._is_relevant(event)]
-        words = {event.event.key for event in self._first_words() if event.kind in ("held-up", "step-down", "start")}
+        words = {
+            event.event.key
+            for event in self._old_leader_events_after()
+            if event.kind in ("held-up", "step-down", "start")
+        }
         restarted: set[str] = set()
         after = []
         for event in self._after:
@@ -525,7 +535,7 @@ class _Explanation:
                 after.append(event)
         return [*before, *after]
 
-    def _is_sign(self, event: Placed) -> bool:
+    def _is_sign(self, event: TimelineEvent) -> bool:
         """Return whether an event is a sign that the failover has begun."""
         match event.kind:
             case "peer" if self._last_loss:  # Earlier losses of connections did not end the service.
@@ -547,21 +557,21 @@ class _Explanation:
             case _:
                 return False
 
-    def _is_relevant(self, event: Placed) -> bool:
+    def _is_relevant(self, event: TimelineEvent) -> bool:
         """Return whether an event between the first sign of trouble and the election belongs to the failover."""
         if event.kind == "peer":
             return self._is_loss(event, "lost") or self._is_loss(event, "dead")
         return self._is_sign(event) if event.kind in ("held-up", "start") else event.kind not in ("snapshot", "members")
 
-    def _is_consequence(self, event: Placed) -> bool:
+    def _is_consequence(self, event: TimelineEvent) -> bool:
         if event.kind == "leader":
             return self._current is not None and event.term == self._current.term
         return event.kind in ("stopped", "failed") and event.node == self._old and not self._of_old("start")
 
-    def _is_loss(self, event: Placed, state: str) -> bool:
+    def _is_loss(self, event: TimelineEvent, state: str) -> bool:
         return event.kind == "peer" and event.get("state") == state and event.get("peer") in self._gone
 
-    def _is_lasting(self, event: Placed) -> bool:
+    def _is_lasting(self, event: TimelineEvent) -> bool:
         """Return whether the node of `event` lost the old leader for good: it did not reconnect to it or follow it
         again, unless the old leader had restarted.
         """
@@ -574,22 +584,22 @@ class _Explanation:
             elif behind and later.node == event.node:
                 if later.kind == "peer" and later.get("peer") in self._gone and later.get("state") == "connected":
                     return False
-                if self._is_news_of_previous(later):
+                if self._names_old_leader(later):
                     return False
         return True
 
-    def _is_news_of_previous(self, event: Placed) -> bool:
+    def _names_old_leader(self, event: TimelineEvent) -> bool:
         return self._previous is not None and event.kind == "leader" and event.term == self._previous.term
 
-    def _of_old(self, kind: str) -> Sequence[Placed]:
+    def _of_old(self, kind: str) -> Sequence[TimelineEvent]:
         return [event for event in self._before if event.node == self._old and event.kind == kind]
 
-    def _as_leader(self, kind: str) -> Sequence[Placed]:
+    def _as_leader(self, kind: str) -> Sequence[TimelineEvent]:
         return [event for event in self._of_old(kind) if self._had_quorum(event.at)]
 
     def _had_quorum(self, at: float) -> bool:
         """Events at a leader after it has lost its quorum are not the cause."""
         return self._quorum_loss is None or at < self._quorum_loss.at
 
-    def _campaigns(self, cause: str) -> Sequence[Placed]:
+    def _campaigns(self, cause: str) -> Sequence[TimelineEvent]:
         return [event for event in self._before if event.kind == "campaign" and event.get("cause") == cause]

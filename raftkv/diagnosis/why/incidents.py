@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from raftkv.diagnosis.why.explanation import AFTER_S, Cause, Failover, Leadership, explain, members_told
-from raftkv.diagnosis.why.timeline import Placed, Timeline
+from raftkv.diagnosis.why.explanation import AFTER_S, Cause, Failover, Leadership, explain, members_listed
+from raftkv.diagnosis.why.timeline import Timeline, TimelineEvent
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,7 +68,7 @@ def absences(timeline: Timeline, known: Sequence[Failover] = ()) -> list[Absence
     members: set[str] = set()
     for event in timeline.events:
         peer = str(event.get("peer"))
-        members = members_told(event) or members
+        members = members_listed(event) or members
         match event.kind:
             case "peer" if event.get("state") == "dead" and (peer in members or not members):
                 away.setdefault(peer, Absence(node=peer, began_at=event.at, back_at=None, how="died"))
@@ -110,7 +110,7 @@ def _tells_of_return(failover: Failover, absence: Absence) -> bool:
     return any(event.kind == "start" and event.node == absence.node for event in failover.events)
 
 
-def _leaderships(events: Sequence[Placed]) -> list[Leadership]:
+def _leaderships(events: Sequence[TimelineEvent]) -> list[Leadership]:
     """Return the leaders of all terms. The time of an election comes from the winner's record, if available."""
     found: dict[int, Leadership] = {}
     for position, event in enumerate(events):
@@ -124,7 +124,7 @@ def _leaderships(events: Sequence[Placed]) -> list[Leadership]:
     return [found[term] for term in sorted(found)]
 
 
-def _is_seen_from_the_start(events: Sequence[Placed], first: Leadership) -> bool:
+def _is_seen_from_the_start(events: Sequence[TimelineEvent], first: Leadership) -> bool:
     """Return whether the flight records contain the election of the first known leader."""
     is_elected = first.is_own or any(event.get("for_term") == first.term for event in events)
     return is_elected and any(event.kind == "start" for event in events)

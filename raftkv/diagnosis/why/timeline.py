@@ -98,7 +98,7 @@ class Record:
 
 
 @dataclass(frozen=True, slots=True)
-class Placed:
+class TimelineEvent:
     """An event in the timeline. `at` is its corrected time, and `contradicts` is True if that time is out of order."""
 
     event: Event
@@ -127,7 +127,7 @@ class Timeline:
     many seconds each clock is ahead of the clock of `reference`.
     """
 
-    events: tuple[Placed, ...]
+    events: tuple[TimelineEvent, ...]
     nodes: tuple[str, ...]
     ahead_s: Mapping[str, float] = field(default_factory=dict)
     reference: str = ""
@@ -197,7 +197,7 @@ def merge(records: Sequence[Record]) -> Timeline:
     bounds = _clock_bounds(records)
     reference, corrections = _corrections(records, bounds)
     placed = {
-        event.key: Placed(event, event.at - _correction(corrections.get(record.node, ()), event.at))
+        event.key: TimelineEvent(event, event.at - _correction(corrections.get(record.node, ()), event.at))
         for record in records
         for event in record.events
     }
@@ -255,14 +255,14 @@ def _exchanges(records: Sequence[Record]) -> dict[tuple[str, str], list[_Exchang
     asked: dict[tuple[str, int, bool], list[Event]] = defaultdict(list)
     found: dict[tuple[str, str, int, bool], _Exchange] = defaultdict(_Exchange)
     for event in (event for record in records for event in record.events):
-        poll = (event.get("for_term"), bool(event.get("pre_vote")))
+        election = (event.get("for_term"), bool(event.get("pre_vote")))
         match event.kind:
             case "campaign":
-                asked[event.node, *poll].append(event)
+                asked[event.node, *election].append(event)
             case "answer":
-                found[event.get("candidate"), event.node, *poll].answered.append(event)
+                found[event.get("candidate"), event.node, *election].answered.append(event)
             case "counted":
-                found[event.node, event.get("voter"), *poll].counted.append(event)
+                found[event.node, event.get("voter"), *election].counted.append(event)
     pairs: dict[tuple[str, str], list[_Exchange]] = defaultdict(list)
     for (candidate, voter, term, is_pre_vote), exchange in found.items():
         exchange.asked = asked.get((candidate, term, is_pre_vote), [])
@@ -291,7 +291,9 @@ def _edges(records: Sequence[Record]) -> dict[tuple[str, int, int], list[tuple[s
     return after
 
 
-def _ordered(records: Sequence[Record], placed: Mapping[tuple[str, int, int], Placed]) -> tuple[Placed, ...]:
+def _ordered(
+    records: Sequence[Record], placed: Mapping[tuple[str, int, int], TimelineEvent]
+) -> tuple[TimelineEvent, ...]:
     """Sort events by time. If messages between nodes prove another order, use the proven order."""
     after = _edges(records)
     for record in records:
@@ -305,7 +307,7 @@ def _ordered(records: Sequence[Record], placed: Mapping[tuple[str, int, int], Pl
     for key, count in waiting.items():
         if count == 0:
             heappush(heap, (placed[key].at, key))
-    ordered: list[Placed] = []
+    ordered: list[TimelineEvent] = []
     newest = float("-inf")
     while waiting:
         # If messages contradict each other, for example after a data directory was restored, sort by time.

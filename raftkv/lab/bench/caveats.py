@@ -25,7 +25,7 @@ Routes = Counter[tuple[str, str]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Strain:
+class GeneratorUsage:
     """The load of a run on the generator and its host.
 
     Attributes:
@@ -45,7 +45,7 @@ class Strain:
     behind_s: float
 
 
-def generator_limit(plan: Plan, strain: Strain) -> str:
+def generator_limit(plan: Plan, strain: GeneratorUsage) -> str:
     """Return a warning if a faster generator would have measured clearly better figures, or else an empty string."""
     idle_cores = strain.host_idle_cores
     is_host_saturated = idle_cores is not None and 1 - idle_cores / strain.host_cores >= SATURATED_SHARE
@@ -63,7 +63,7 @@ def generator_limit(plan: Plan, strain: Strain) -> str:
     return f"the generator was the limit: {why}"
 
 
-def missed_rate(plan: Plan, strain: Strain) -> str:
+def missed_rate(plan: Plan, strain: GeneratorUsage) -> str:
     """Return a warning if calls were overdue at the end, or else an empty string."""
     if strain.behind_s < NOTABLE_DELAY_S:
         return ""

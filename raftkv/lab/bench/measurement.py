@@ -20,7 +20,7 @@ from raftkv.lab.bench.generator import Lap
 from raftkv.lab.bench.inspection import Inspection
 from raftkv.lab.bench.keyspace import Keyspace, new_prefix, write_keys
 from raftkv.lab.bench.observer import Observer
-from raftkv.lab.bench.result import ALL, Effort, Figures, Moment, Result, percentiles_of
+from raftkv.lab.bench.result import ALL, Figures, GeneratorCpu, PeriodFigures, Result, percentiles_of
 from raftkv.lab.bench.tally import Tally, Timeline
 from raftkv.lab.bench.target import Target
 from raftkv.lab.bench.worker import LAP_S, Ending, Share, Worker, running_worker
@@ -157,17 +157,17 @@ class Measurement:
             )
 
     def _show_progress(self) -> None:
-        now = Moment.of(self._timeline.periods[-1]).calls
+        now = PeriodFigures.of(self._timeline.periods[-1]).calls
         unit = f"s, {now.per_s:,.0f} calls/s, p99 {now.p99_ms:,.1f} ms"
         self._on_progress("measuring", int(self._timeline.end_s), round(self._plan.duration_s), unit)
 
-    def _strain(self, idle_before_s: float | None, took_s: float) -> caveats.Strain:
+    def _strain(self, idle_before_s: float | None, took_s: float) -> caveats.GeneratorUsage:
         endings, seconds, idle_s = self._endings.values(), self._timeline.end_s, caveats.host_idle_s()
         host_cores, idle_cores = len(caveats.usable_cores()), None
         if idle_s and idle_before_s:
             idle_after_load_s = host_cores * (took_s - seconds)
             idle_cores = max(0.0, idle_s - idle_before_s - idle_after_load_s) / seconds
-        return caveats.Strain(
+        return caveats.GeneratorUsage(
             busy_share=max(ending.busy_share for ending in endings),
             cores=sum(ending.cores for ending in endings),
             host_cores=host_cores,
@@ -176,7 +176,7 @@ class Measurement:
             behind_s=max(ending.behind_s for ending in endings),
         )
 
-    def _result(self, started_at: datetime, strain: caveats.Strain) -> Result:
+    def _result(self, started_at: datetime, strain: caveats.GeneratorUsage) -> Result:
         plan, seconds, total = self._plan, self._timeline.end_s, self._whole.total()
         tallies = {kind: self._whole.tallies[kind] for kind in WORKLOADS[plan.workload].percents} | {ALL: total}
         servers = self._observer.servers()
@@ -205,10 +205,10 @@ class Measurement:
             calls={kind: Figures.of(tally, seconds) for kind, tally in tallies.items()},
             errors={f"{trouble}: {text}": count for (trouble, text), count in total.errors.most_common()},
             warnings=[warning for warning in warnings if warning],
-            generator=Effort(round(strain.busy_share, 2), round(strain.cores, 2), was_limit=bool(limit)),
+            generator=GeneratorCpu(round(strain.busy_share, 2), round(strain.cores, 2), was_limit=bool(limit)),
             leader_changes=list(self._observer.leader_changes),
             percentiles=percentiles_of(total),
-            timeline=[Moment.of(period) for period in periods],
+            timeline=[PeriodFigures.of(period) for period in periods],
             members=self._member_count,
             calls_by_endpoint=caveats.calls_by_endpoint(self._target.endpoints, routes),
         )

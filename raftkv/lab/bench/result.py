@@ -59,14 +59,14 @@ class Figures:
 
 
 @dataclass(frozen=True, slots=True)
-class Moment:
+class PeriodFigures:
     """The calls that ended in the period whose middle is `at_s`."""
 
     at_s: float
     calls: Figures
 
     @classmethod
-    def of(cls, period: Period) -> Moment:
+    def of(cls, period: Period) -> PeriodFigures:
         seconds = period.end_s - period.start_s
         return cls(round(period.start_s + seconds / 2, 3), Figures.of(period.tally, seconds))
 
@@ -78,7 +78,7 @@ class Percentile:
 
 
 @dataclass(frozen=True, slots=True)
-class Effort:
+class GeneratorCpu:
     """The share of the time in which the busiest process of the generator worked, and the cores that all have used."""
 
     busy_share: float
@@ -112,10 +112,10 @@ class Result:
     calls: dict[str, Figures]
     errors: dict[str, int]
     warnings: list[str]
-    generator: Effort
+    generator: GeneratorCpu
     leader_changes: list[LeaderChange]
     percentiles: list[Percentile]
-    timeline: list[Moment]
+    timeline: list[PeriodFigures]
     members: int = 0
     calls_by_endpoint: dict[str, int] = field(default_factory=dict)
 

@@ -16,7 +16,7 @@ ERROR_TEXTS_MAX: Final = 20
 """Further texts are counted as one."""
 PERIODS_MAX: Final = 240
 
-Trouble = Literal["failed", "unknown", "wrong"]
+ErrorKind = Literal["failed", "unknown", "wrong"]
 """A call was not applied, or might have been applied, or got an answer that cannot be right."""
 
 
@@ -24,7 +24,7 @@ class Tally:
     """Finished calls. The latencies include those of errors, or a timeout would improve the percentiles."""
 
     def __init__(self, parts: Iterable[Tally] = ()) -> None:
-        self.errors: Counter[tuple[Trouble, str]] = Counter()
+        self.errors: Counter[tuple[ErrorKind, str]] = Counter()
         self.longest_s = 0.0
         self.late_count = 0
         """Successes after the load had stopped. They count in the latencies, but not in a rate."""
@@ -39,7 +39,7 @@ class Tally:
         if latency_s > self.longest_s:
             self.longest_s = latency_s
 
-    def add_error(self, trouble: Trouble, text: str, count: int = 1) -> None:
+    def add_error(self, trouble: ErrorKind, text: str, count: int = 1) -> None:
         """Record the error of a call. Its latency goes to `add`."""
         has_room = (trouble, text) in self.errors or len(self.errors) < ERROR_TEXTS_MAX
         self.errors[trouble, text if has_room else "other errors"] += count
@@ -64,7 +64,7 @@ class Tally:
     def succeeded_in_time(self) -> int:
         return self.succeeded - self.late_count
 
-    def count_of(self, trouble: Trouble) -> int:
+    def count_of(self, trouble: ErrorKind) -> int:
         return sum(count for (kind, _), count in self.errors.items() if kind == trouble)
 
     @property

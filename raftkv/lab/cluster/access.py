@@ -25,7 +25,7 @@ from raftkv.net.blocking_channel import NO_ANSWER
 from raftkv.net.caller import Caller, Timeouts, ask_all
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.endpoints import EndpointOrder, hosts_of, parse_endpoints
-from raftkv.net.lookup import await_answers
+from raftkv.net.lookup import wait_for_lookups
 from raftkv.net.secret import Secret
 
 VALID_FOR = timedelta(days=365)
@@ -121,7 +121,7 @@ def signed_in(
 
 
 def _token(endpoints: list[str], tls: ClientTls | None, login: Login, order: EndpointOrder) -> str | None:
-    await_answers(hosts_of(endpoints))
+    wait_for_lookups(hosts_of(endpoints))
     refusal = "no endpoint"
     for endpoint in order.of(endpoints):
         with _caller(endpoint, tls, TIMEOUT_S) as caller:

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from raftkv.lab.cluster.access import CertificateFiles
 from raftkv.lab.cluster.links import PROXY_READY_TEXT
-from raftkv.lab.cluster.ports import HOLDING_WORKS, hold_again, port_of
+from raftkv.lab.cluster.ports import CAN_RESERVE_PORTS, hold_again, port_of
 from raftkv.lab.cluster.state import TOKEN_VARIABLE, ClusterState, NodeState
 from raftkv.lab.errors import LabError
 from raftkv.system import logs
@@ -32,7 +32,7 @@ class Launcher:
     def __init__(self, directory: Path, holders: Sequence[socket.socket]) -> None:
         self._directory = directory
         self._holders = list(holders)
-        if not HOLDING_WORKS:
+        if not CAN_RESERVE_PORTS:
             self.release()
 
     def data_path(self, name: str) -> Path:
@@ -48,7 +48,7 @@ class Launcher:
 
     def hold(self, state: ClusterState) -> None:
         """Reserve those ports of the cluster that are not in use."""
-        if HOLDING_WORKS:
+        if CAN_RESERVE_PORTS:
             held = {port_of(holder) for holder in self._holders}
             self._holders += hold_again(port for port in state.ports if port not in held)
 

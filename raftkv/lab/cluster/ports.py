@@ -19,7 +19,7 @@ from pathlib import Path
 from raftkv.lab.errors import LabError
 
 LOOPBACK = "127.0.0.1"
-HOLDING_WORKS = sys.platform == "linux"
+CAN_RESERVE_PORTS = sys.platform == "linux"
 _LOWEST_PORT = 12_000
 _ATTEMPTS_MAX = 4_000
 

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from raftkv.lab.cluster.ports import LOOPBACK, hold_ports, port_of
-from raftkv.lab.cluster.zone_layout import dealt
+from raftkv.lab.cluster.zone_layout import assign_zones
 from raftkv.lab.errors import LabError
 from raftkv.system.process import LOCAL_CLUSTER_VARIABLE, ProcessRef
 
@@ -243,7 +243,7 @@ def planned(
 ) -> tuple[ClusterState, list[socket.socket]]:
     """Return the state of a new cluster, and the sockets that reserve its ports. See ``LocalCluster.create``."""
     names = [f"n{number}" for number in range(1, nodes + 1)]
-    zone_by_node = dict(zip(names, dealt(zones, nodes), strict=True))
+    zone_by_node = dict(zip(names, assign_zones(zones, nodes), strict=True))
     links = list(permutations(names, 2)) if proxy else []
     holders = hold_ports((3 if gateway else 2) * nodes + len(links) + bool(links))
     ports = iter([port_of(holder) for holder in holders])

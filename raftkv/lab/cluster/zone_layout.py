@@ -9,7 +9,7 @@ from raftkv.lab.errors import LabError
 from raftkv.raft.zones import canonical_zone, named_zones
 
 
-def dealt(zones: Sequence[str], nodes: int) -> list[str]:
+def assign_zones(zones: Sequence[str], nodes: int) -> list[str]:
     """Return the zone of each node, round-robin. Raises LabError if a zone would get no node."""
     if len(zones) > nodes:
         raise LabError(f"{len(zones)} zones need at least {len(zones)} nodes, not {nodes}")

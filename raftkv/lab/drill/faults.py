@@ -236,13 +236,13 @@ class LocalBreaker:
 
     def _partition(self, *names: str) -> str:
         # Each is alone. Together, they could win the tie-breaker, and the round would test the loss of the other zone.
-        with self._behind_in_a_pair(names):
+        with self._paused_if_two_voters(names):
             self._cluster.partition([[name] for name in names])
         return f"cut {', '.join(names)} off from {'its' if len(names) == 1 else 'their'} peers"
 
     def _one_way(self, leader: str, number: int) -> str:
         others = [name for name in self._cluster.names if name != leader]
-        with self._behind_in_a_pair([leader]):
+        with self._paused_if_two_voters([leader]):
             if number % 2 == 0:
                 self._cluster.cut_one_way([leader], others)
                 return f"cut the messages from {leader}"
@@ -250,7 +250,7 @@ class LocalBreaker:
             return f"cut the messages to {leader}"
 
     @contextmanager
-    def _behind_in_a_pair(self, names: Sequence[str]) -> Iterator[None]:
+    def _paused_if_two_voters(self, names: Sequence[str]) -> Iterator[None]:
         """Pause these nodes until the other voter of a pair has taken over. The proxy cannot cut off the tie-breaker."""
         if self._target.voters != 2:
             yield

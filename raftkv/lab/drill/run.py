@@ -385,11 +385,13 @@ class Drill:
 
     async def _hold(self, canary: Canary, fault_at: float) -> None:
         """Keep the fault active until reads and writes have succeeded for a while, or until a time limit."""
-        good_looks, before = 0, canary.succeeded.copy()
-        while (held_s := time.monotonic() - fault_at) < HOLD_MAX_S and (held_s < HOLD_S or good_looks < 5):
+        successful_polls, before = 0, canary.succeeded.copy()
+        while (held_s := time.monotonic() - fault_at) < HOLD_MAX_S and (held_s < HOLD_S or successful_polls < 5):
             await asyncio.sleep(POLL_INTERVAL_S)
             canary.check()
-            good_looks = good_looks + 1 if all(canary.succeeded[op] > before[op] for op in ("put", "get")) else 0
+            successful_polls = (
+                successful_polls + 1 if all(canary.succeeded[op] > before[op] for op in ("put", "get")) else 0
+            )
             before = canary.succeeded.copy()
 
     async def _show_rates(self, canary: Canary) -> None:

@@ -23,8 +23,8 @@ from raftkv.net.blocking_channel import Channel
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.endpoints import EndpointOrder, hosts_of, parse_endpoints
 from raftkv.net.grpc_status import CallEnded, NotConnected
-from raftkv.net.hindrance import hindrance_of
-from raftkv.net.lookup import await_answers
+from raftkv.net.hindrance import failure_kind_of
+from raftkv.net.lookup import wait_for_lookups
 from raftkv.pb import paths, report_pb2, rpc_pb2
 from raftkv.raft.lag import Lag, has_caught_up
 
@@ -77,7 +77,7 @@ def discover(endpoints: Sequence[str], tls: ClientTls | None = None, order: Endp
         DrillError: no endpoint responds, the endpoint is not a raftkv node, a member has no client URL, or the cluster
             has fewer than three voters and no tie-breaker.
     """
-    await_answers(hosts_of(endpoints))
+    wait_for_lookups(hosts_of(endpoints))
     order = order or EndpointOrder()
     answer, asked = _member_list(endpoints, tls, order)
     _refuse_foreign(asked, tls)
@@ -94,7 +94,7 @@ def discover(endpoints: Sequence[str], tls: ClientTls | None = None, order: Endp
     voters = _voters(answer)
     by_name = tuple(sorted(members, key=lambda member: member.name))
     target = Target(cluster_id=answer.header.cluster_id, members=by_name, tls=tls, voters=voters)
-    await_answers(hosts_of(target.endpoints.values()), share=1)
+    wait_for_lookups(hosts_of(target.endpoints.values()), share=1)
     end = time.monotonic() + ANNOUNCED_S
     while voters < VOTERS_MIN and not _has_tie_breaker(target):
         if voters == 1 or time.monotonic() >= end:
@@ -255,7 +255,7 @@ def reported_state(target: Target) -> Cluster | None:
         try:
             report = call(member.endpoint, paths.NODE_REPORT, request, tls=target.tls)
         except RequestError as error:
-            troubles[member.member_id] = Trouble(reason(error), hindrance_of(error), asked_at)
+            troubles[member.member_id] = Trouble(reason(error), failure_kind_of(error), asked_at)
         else:
             answers.append(Answer(report=report, asked_at=asked_at, answered_at=time.time()))
     return assembled(answers, troubles) if answers else None

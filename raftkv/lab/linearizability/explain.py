@@ -14,7 +14,7 @@ from bisect import bisect_left
 from collections.abc import Sequence
 
 from raftkv.lab.linearizability.history import UNKNOWN
-from raftkv.lab.linearizability.model import Component, Normal, State
+from raftkv.lab.linearizability.model import KeyGroupModel, NormalizedOperation, State
 from raftkv.lab.linearizability.revisions import Conflict
 from raftkv.lab.linearizability.search import Budget, LimitReached, Search, search
 
@@ -27,7 +27,9 @@ def explain_revisions(conflict: Conflict) -> str:
     return "\n".join([f"by revisions: {conflict.text}", *(f"    {normal.operation}" for normal in conflict.operations)])
 
 
-def explain_search(component: Component, normals: Sequence[Normal], failed: Search, *, deadline: float) -> str:
+def explain_search(
+    component: KeyGroupModel, normals: Sequence[NormalizedOperation], failed: Search, *, deadline: float
+) -> str:
     """Name the operation that fits no valid order, and list the operations that prove it. Shrinking this list stops at
     ``deadline``.
     """
@@ -55,16 +57,18 @@ def explain_search(component: Component, normals: Sequence[Normal], failed: Sear
 
 
 class _Shrinker:
-    def __init__(self, component: Component, deadline: float) -> None:
+    def __init__(self, component: KeyGroupModel, deadline: float) -> None:
         self._component = component
         self._deadline = deadline
 
-    def shortest_beginning(self, normals: list[Normal], failed: Search) -> tuple[list[Normal], Search]:
+    def shortest_beginning(
+        self, normals: list[NormalizedOperation], failed: Search
+    ) -> tuple[list[NormalizedOperation], Search]:
         """Find the shortest prefix without a valid order. Bisection works because every prefix of a linearizable
         history is linearizable.
         """
         ends = sorted(normal.returned for normal in normals if normal.required)
-        outcomes: dict[int, tuple[list[Normal], Search]] = {len(ends) - 1: (normals, failed)}
+        outcomes: dict[int, tuple[list[NormalizedOperation], Search]] = {len(ends) - 1: (normals, failed)}
 
         def is_bad(position: int) -> bool:
             beginning = _until(normals, ends[position])
@@ -77,7 +81,7 @@ class _Shrinker:
         shortest = bisect_left(range(len(ends) - 1), True, key=is_bad)
         return outcomes.get(shortest, (normals, failed))
 
-    def thinned(self, normals: list[Normal], failed: Search) -> tuple[list[Normal], Search]:
+    def thinned(self, normals: list[NormalizedOperation], failed: Search) -> tuple[list[NormalizedOperation], Search]:
         """Remove operations, first many at once and then singly, while the rest still has no valid order."""
         size = max(1, len(normals) // 2)
         while size:
@@ -92,7 +96,7 @@ class _Shrinker:
             size //= 2
         return normals, failed
 
-    def _without(self, normals: list[Normal], first: int, last: int) -> list[Normal]:
+    def _without(self, normals: list[NormalizedOperation], first: int, last: int) -> list[NormalizedOperation]:
         """Return the history without the operations ``first:last``. Keep those whose removal could create a false
         violation, such as a write whose value was read.
         """
@@ -106,14 +110,14 @@ class _Shrinker:
             if not (first <= number < last and _may_be_left_out(normal, observed))
         ]
 
-    def _search(self, normals: list[Normal]) -> Search | None:
+    def _search(self, normals: list[NormalizedOperation]) -> Search | None:
         try:
             return search(self._component, normals, Budget(deadline=self._deadline, states_max=_STATES_MAX))
         except LimitReached:
             return None
 
 
-def _may_be_left_out(normal: Normal, observed: set[str] | None) -> bool:
+def _may_be_left_out(normal: NormalizedOperation, observed: set[str] | None) -> bool:
     if not normal.required:
         return observed is not None and not any(
             action.kind == "delete" or action.value in observed for action in normal.command.actions
@@ -129,7 +133,7 @@ def _may_be_left_out(normal: Normal, observed: set[str] | None) -> bool:
     )
 
 
-def _until(normals: Sequence[Normal], end: float) -> list[Normal]:
+def _until(normals: Sequence[NormalizedOperation], end: float) -> list[NormalizedOperation]:
     """Return the history up to the time ``end``. Writes that were in progress then have an unknown outcome."""
     beginning = []
     for normal in normals:
@@ -137,7 +141,7 @@ def _until(normals: Sequence[Normal], end: float) -> list[Normal]:
             beginning.append(normal)
         elif normal.call <= end and normal.command.writes:
             pending = dataclasses.replace(normal.operation, returned=UNKNOWN, result=None)
-            beginning.append(Normal(pending, normal.command, None))
+            beginning.append(NormalizedOperation(pending, normal.command, None))
     return beginning
 
 
@@ -145,7 +149,7 @@ def _listed(keys: Sequence[str]) -> str:
     return ", ".join(keys[:6]) + (f" and {len(keys) - 6} more keys" if len(keys) > 6 else "")
 
 
-def _state(component: Component, state: State) -> str:
+def _state(component: KeyGroupModel, state: State) -> str:
     shown = [f"{key}={value!r}" for key, value in zip(component.keys, state, strict=True) if value is not None]
     return ", ".join(shown[:10]) + (", …" if len(shown) > 10 else "") if shown else "no key at all"
 

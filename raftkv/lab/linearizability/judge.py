@@ -17,7 +17,7 @@ from enum import Enum
 
 from raftkv.lab.linearizability.explain import explain_revisions, explain_search
 from raftkv.lab.linearizability.history import Operation, check_form
-from raftkv.lab.linearizability.model import Component, Normal, known_keys, normalized, touched
+from raftkv.lab.linearizability.model import KeyGroupModel, NormalizedOperation, known_keys, normalized, touched
 from raftkv.lab.linearizability.revisions import check_revisions
 from raftkv.lab.linearizability.search import Budget, LimitReached, search
 
@@ -138,7 +138,7 @@ def check(operations: Sequence[Operation], *, limits: CheckLimits | None = None,
 
 
 def _search_all(
-    groups: Sequence[tuple[Component, list[Normal]]], budget: Budget, limits: CheckLimits
+    groups: Sequence[tuple[KeyGroupModel, list[NormalizedOperation]]], budget: Budget, limits: CheckLimits
 ) -> tuple[Judgement, str]:
     for component, normals in groups:
         try:
@@ -152,8 +152,8 @@ def _search_all(
 
 
 def _groups(
-    keys: Sequence[str], normals: Sequence[Normal], touches: dict[int, set[str]]
-) -> list[tuple[Component, list[Normal]]]:
+    keys: Sequence[str], normals: Sequence[NormalizedOperation], touches: dict[int, set[str]]
+) -> list[tuple[KeyGroupModel, list[NormalizedOperation]]]:
     """Group the keys so that each operation uses only one group, and return each group with its operations."""
     parent = {key: key for key in keys}
 
@@ -169,16 +169,18 @@ def _groups(
     members: defaultdict[str, list[str]] = defaultdict(list)
     for key in keys:
         members[root(key)].append(key)
-    work: defaultdict[str, list[Normal]] = defaultdict(list)
-    nowhere: list[Normal] = []  # Reads of ranges that contain no key of the history; these reads must return nothing.
+    work: defaultdict[str, list[NormalizedOperation]] = defaultdict(list)
+    nowhere: list[
+        NormalizedOperation
+    ] = []  # Reads of ranges that contain no key of the history; these reads must return nothing.
     for normal in normals:
         names = touches[normal.operation.number]
         (work[root(min(names))] if names else nowhere).append(normal)
-    groups = [(Component(members[name]), work[name]) for name in members if work[name]]
-    return [*groups, (Component(()), nowhere)] if nowhere else groups
+    groups = [(KeyGroupModel(members[name]), work[name]) for name in members if work[name]]
+    return [*groups, (KeyGroupModel(()), nowhere)] if nowhere else groups
 
 
-def _relevant(normals: Sequence[Normal]) -> list[Normal]:
+def _relevant(normals: Sequence[NormalizedOperation]) -> list[NormalizedOperation]:
     """Remove the writes of unknown outcome that no operation can have observed. They can be treated as not applied."""
     if any(normal.blind for normal in normals):
         return list(normals)
@@ -186,7 +188,7 @@ def _relevant(normals: Sequence[Normal]) -> list[Normal]:
     return [normal for normal in normals if normal.required or _may_be_noticed(normal, observed)]
 
 
-def _may_be_noticed(normal: Normal, observed: set[str]) -> bool:
+def _may_be_noticed(normal: NormalizedOperation, observed: set[str]) -> bool:
     return any(
         action.kind == "delete" or (action.kind == "put" and action.value in observed)
         for action in normal.command.actions

@@ -3,7 +3,7 @@ a response is possible in a given state.
 
 Every operation becomes a ``Command``, which has conditions and two alternative lists of actions, like a transaction. An
 ``Observation`` is the response that the client received for a command. The state of the store is a tuple with the value
-of each key, which is None for a missing key. The class ``Component`` converts the commands on a group of keys to
+of each key, which is None for a missing key. The class ``KeyGroupModel`` converts the commands on a group of keys to
 functions that return the next state of the store.
 """
 
@@ -104,7 +104,7 @@ class Observation:
 
 
 @dataclass(frozen=True, slots=True)
-class Normal:
+class NormalizedOperation:
     """An operation in the common form that all checks use. ``observation`` is None if the client received no response."""
 
     operation: Operation
@@ -153,7 +153,7 @@ class Normal:
             yield from (item.value for answer in self.observation.answers for item in answer.items or ())
 
 
-def normalized(operation: Operation) -> Normal:
+def normalized(operation: Operation) -> NormalizedOperation:
     """Convert an operation to the common form that all checks use.
 
     Raises:
@@ -164,7 +164,7 @@ def normalized(operation: Operation) -> Normal:
         observation = _observation(operation, command) if operation.known else None
     except (KeyError, TypeError, ValueError, IndexError) as error:
         raise HistoryError(f"line {operation.number} is not a well-formed {operation.op}: {error!r}") from error
-    return Normal(operation, command, observation)
+    return NormalizedOperation(operation, command, observation)
 
 
 def _command(op: str, args: Mapping[str, Any]) -> Command:
@@ -242,7 +242,7 @@ def _many(items: Iterable[Sequence[Any]]) -> tuple[Item, ...]:
     return tuple(Item(*item) for item in items)
 
 
-class Component:
+class KeyGroupModel:
     """A model of the store for one group of keys. No operation uses keys of two groups."""
 
     def __init__(self, keys: Iterable[str]) -> None:
@@ -250,7 +250,7 @@ class Component:
         self._slots = {key: slot for slot, key in enumerate(self.keys)}
         self.empty: State = (None,) * len(self.keys)
 
-    def transition(self, normal: Normal) -> Transition:
+    def transition(self, normal: NormalizedOperation) -> Transition:
         command, observation = normal.command, normal.observation
         if command.increments:
             return partial(_incremented, command.then[0], self._slots[command.then[0].key], observation)
@@ -323,7 +323,7 @@ def _incremented(action: Action, slot: int, observation: Observation | None, sta
     return state if result is None else (*state[:slot], str(result), *state[slot + 1 :])
 
 
-def known_keys(normals: Iterable[Normal]) -> set[str]:
+def known_keys(normals: Iterable[NormalizedOperation]) -> set[str]:
     """Return every key that appears in the arguments or responses of a history."""
     keys: set[str] = set()
     for normal in normals:
@@ -334,7 +334,7 @@ def known_keys(normals: Iterable[Normal]) -> set[str]:
     return keys
 
 
-def touched(normal: Normal, keys: Sequence[str]) -> set[str]:
+def touched(normal: NormalizedOperation, keys: Sequence[str]) -> set[str]:
     """Return the keys that an operation uses. The argument ``keys`` contains all known keys in sorted order."""
     found = {key for key, _ in normal.command.when}
     for action in normal.command.actions:

@@ -22,7 +22,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
-from raftkv.lab.linearizability.model import Action, Answer, Item, Normal
+from raftkv.lab.linearizability.model import Action, Answer, Item, NormalizedOperation
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,19 +30,23 @@ class Conflict:
     """A contradiction in the history, and the operations that prove it."""
 
     text: str
-    operations: tuple[Normal, ...] = ()
+    operations: tuple[NormalizedOperation, ...] = ()
 
 
 @dataclass(slots=True)
 class _Write:
     """The write that created a revision. ``effects`` has the new value of each changed key, or None if deleted."""
 
-    normal: Normal
+    normal: NormalizedOperation
     effects: dict[str, str | None] = field(default_factory=dict)
 
 
 def check_revisions(
-    normals: Sequence[Normal], refused: Sequence[Normal] = (), *, sole_writer: bool, other_writes: int = 0
+    normals: Sequence[NormalizedOperation],
+    refused: Sequence[NormalizedOperation] = (),
+    *,
+    sole_writer: bool,
+    other_writes: int = 0,
 ) -> Conflict | None:
     """Return the first contradiction between the revisions of a history, or None if there is none.
 
@@ -66,7 +70,7 @@ def check_revisions(
 class _Oracle:
     """Reconstructs which write has created each revision (*places* it), and checks the responses against that."""
 
-    def __init__(self, normals: Sequence[Normal], refused: Sequence[Normal]) -> None:
+    def __init__(self, normals: Sequence[NormalizedOperation], refused: Sequence[NormalizedOperation]) -> None:
         self._normals = normals
         self._told = [normal for normal in normals if normal.observation is not None and _revision(normal) is not None]
         self._refused = {value: normal for normal in refused for value in _values(normal)}
@@ -75,8 +79,10 @@ class _Oracle:
         self._revisions: list[int] = []
         self._by_key: defaultdict[str, list[int]] = defaultdict(list)
         self._seen_at: dict[int, int] = {}  # Revisions of writes with an unknown outcome, by operation number.
-        self._hidden: list[Normal] = []  # Writes with an unknown outcome whose values were never read.
-        self._partial: list[Normal] = []  # Writes that might have deleted keys, although no response lists these keys.
+        self._hidden: list[NormalizedOperation] = []  # Writes with an unknown outcome whose values were never read.
+        self._partial: list[
+            NormalizedOperation
+        ] = []  # Writes that might have deleted keys, although no response lists these keys.
         self._keys: list[str] = []
 
     # Assigning writes to revisions
@@ -98,12 +104,12 @@ class _Oracle:
         self._partial = [normal for normal in writers if self._is_placed(normal) and _is_partial(normal)]
         self._keys = sorted(self._by_key)
 
-    def _is_placed(self, normal: Normal) -> bool:
+    def _is_placed(self, normal: NormalizedOperation) -> bool:
         if normal.observation is None:
             return normal.operation.number in self._seen_at
         return _revision(normal) is not None
 
-    def _judge_item(self, reader: Normal, item: Item) -> Iterator[Conflict]:
+    def _judge_item(self, reader: NormalizedOperation, item: Item) -> Iterator[Conflict]:
         writer = self._writers.get(item.value)
         if writer is None:
             refused = self._refused.get(item.value)
@@ -125,7 +131,12 @@ class _Oracle:
                 yield Conflict(text, (writer, reader))
 
     def _place(
-        self, revision: int, normal: Normal, effects: dict[str, str | None], *, seen_by: Normal | None = None
+        self,
+        revision: int,
+        normal: NormalizedOperation,
+        effects: dict[str, str | None],
+        *,
+        seen_by: NormalizedOperation | None = None,
     ) -> Iterator[Conflict]:
         if seen_by is not None:
             earlier = self._seen_at.setdefault(normal.operation.number, revision)
@@ -150,7 +161,7 @@ class _Oracle:
         """Check that an operation's revision is at least that of every operation that returned before it was called."""
         returned = sorted(self._told, key=lambda normal: normal.returned)
         position = 0
-        highest: Normal | None = None
+        highest: NormalizedOperation | None = None
         for later, revision, writes in sorted(self._placed(), key=lambda placed: placed[0].call):
             while position < len(returned) and returned[position].returned < later.call:
                 candidate = returned[position]
@@ -168,7 +179,7 @@ class _Oracle:
                     (highest, later),
                 )
 
-    def _placed(self) -> Iterator[tuple[Normal, int, bool]]:
+    def _placed(self) -> Iterator[tuple[NormalizedOperation, int, bool]]:
         for normal in self._told:
             revision = _revision_of(normal)
             write = self._writes.get(revision)
@@ -188,7 +199,7 @@ class _Oracle:
             yield from self._judge_conditions(normal, base)
             yield from self._judge_answers(normal, base)
 
-    def _judge_conditions(self, normal: Normal, base: int) -> Iterator[Conflict]:
+    def _judge_conditions(self, normal: NormalizedOperation, base: int) -> Iterator[Conflict]:
         assert normal.observation is not None, f"#{normal.operation.number} has no answer"
         possible = [(value, self._possible(key, base, normal)) for key, value in normal.command.when]
         if normal.observation.succeeded:
@@ -199,7 +210,7 @@ class _Oracle:
         elif all(values == {value} for value, values in possible):
             yield Conflict(f"it failed, but at revision {base} all its conditions held", (normal,))
 
-    def _judge_answers(self, normal: Normal, base: int) -> Iterator[Conflict]:
+    def _judge_answers(self, normal: NormalizedOperation, base: int) -> Iterator[Conflict]:
         assert normal.observation is not None, f"#{normal.operation.number} has no answer"
         own: dict[str, str | None] = {}
         branch = normal.command.branch(normal.observation.succeeded)
@@ -209,7 +220,7 @@ class _Oracle:
             own.update(_effects_of(action, answer) or {})
 
     def _judge_view(
-        self, normal: Normal, action: Action, answer: Answer, base: int, own: dict[str, str | None]
+        self, normal: NormalizedOperation, action: Action, answer: Answer, base: int, own: dict[str, str | None]
     ) -> Iterator[Conflict]:
         shown = {item.key: item for item in answer.items or ()}
         stray = [key for key in shown if not action.covers(key)]
@@ -223,7 +234,7 @@ class _Oracle:
                 text = f"it shows {key!r} as {_shown({value})}; at revision {base} that was {_shown(possible)}"
                 yield Conflict(text, (*self._last_writer(key, base), normal))
 
-    def _possible(self, key: str, at: int, reader: Normal) -> set[str | None]:
+    def _possible(self, key: str, at: int, reader: NormalizedOperation) -> set[str | None]:
         """Return the values that a key might have had at revision `at`. There are several if a write with an unknown
         revision or effect might have changed the key.
         """
@@ -246,7 +257,7 @@ class _Oracle:
         known = self._keys[bisect_left(self._keys, action.key) : bisect_left(self._keys, action.end)]
         return sorted({*known, *(key for key in shown if action.covers(key))})
 
-    def _last_writer(self, key: str, at: int) -> tuple[Normal, ...]:
+    def _last_writer(self, key: str, at: int) -> tuple[NormalizedOperation, ...]:
         revisions = self._by_key.get(key, [])
         position = bisect_right(revisions, at)
         return (self._writes[revisions[position - 1]].normal,) if position else ()
@@ -267,27 +278,27 @@ class _Oracle:
         )
 
 
-def _revision(normal: Normal) -> int | None:
+def _revision(normal: NormalizedOperation) -> int | None:
     return None if normal.observation is None else normal.observation.revision
 
 
-def _revision_of(normal: Normal) -> int:
+def _revision_of(normal: NormalizedOperation) -> int:
     revision = _revision(normal)
     assert revision is not None, f"#{normal.operation.number} carries no revision"
     return revision
 
 
-def _values(normal: Normal) -> Iterator[str]:
+def _values(normal: NormalizedOperation) -> Iterator[str]:
     return (action.value for action in normal.command.actions if action.value is not None)
 
 
-def _items(normal: Normal) -> Iterator[Item]:
+def _items(normal: NormalizedOperation) -> Iterator[Item]:
     if normal.observation is not None:
         for answer in normal.observation.answers:
             yield from answer.items or ()
 
 
-def _effects(normal: Normal) -> dict[str, str | None]:
+def _effects(normal: NormalizedOperation) -> dict[str, str | None]:
     """Return the changes of an acknowledged operation, without deleted keys that its response does not name."""
     assert normal.observation is not None, f"#{normal.operation.number} has no answer"
     effects: dict[str, str | None] = {}
@@ -309,7 +320,7 @@ def _effects_of(action: Action, answer: Answer) -> dict[str, str | None] | None:
     return None if answer.items is None else {item.key: None for item in answer.items}
 
 
-def _is_partial(normal: Normal) -> bool:
+def _is_partial(normal: NormalizedOperation) -> bool:
     if normal.observation is None:
         return any(action.kind == "delete" for action in normal.command.actions)
     branch = normal.command.branch(normal.observation.succeeded)
@@ -322,7 +333,7 @@ def _changes(action: Action, key: str) -> bool:
     return action.kind != "read" and action.covers(key)
 
 
-def _effects_of_value(normal: Normal, value: str) -> dict[str, str | None]:
+def _effects_of_value(normal: NormalizedOperation, value: str) -> dict[str, str | None]:
     """Return the keys and values that an operation without a response wrote together with ``value``."""
     branch = normal.command.then if any(a.value == value for a in normal.command.then) else normal.command.otherwise
     return {action.key: action.value for action in branch if action.kind == "put"}

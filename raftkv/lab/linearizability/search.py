@@ -22,9 +22,9 @@ import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from raftkv.lab.linearizability.model import Component, Normal, State
+from raftkv.lab.linearizability.model import KeyGroupModel, NormalizedOperation, State
 
-_LOOKS_AT_CLOCK_EVERY = 256
+_STATES_PER_CLOCK_CHECK = 256
 
 
 class LimitReached(Exception):
@@ -49,7 +49,7 @@ class Budget:
         """Raises LimitReached if a limit is exceeded."""
         if remembered > self.states_max:
             raise LimitReached(f"more than {self.states_max} states of one component")
-        if remembered % _LOOKS_AT_CLOCK_EVERY == 1 and time.monotonic() > self.deadline:
+        if remembered % _STATES_PER_CLOCK_CHECK == 1 and time.monotonic() > self.deadline:
             raise LimitReached("out of time")
 
 
@@ -63,16 +63,16 @@ class Search:
         stuck: the operation that had to come next but does not fit, or None if a valid order was found.
     """
 
-    order: tuple[Normal, ...]
+    order: tuple[NormalizedOperation, ...]
     state: State
-    stuck: Normal | None
+    stuck: NormalizedOperation | None
 
     @property
     def found(self) -> bool:
         return self.stuck is None
 
 
-def search(component: Component, normals: Sequence[Normal], budget: Budget) -> Search:
+def search(component: KeyGroupModel, normals: Sequence[NormalizedOperation], budget: Budget) -> Search:
     """Search for a valid order of all operations on a group of keys.
 
     Raises:
@@ -97,12 +97,12 @@ class _Frame:
     first: int
     mask: int
     unknowns: int
-    placed: Normal | None
+    placed: NormalizedOperation | None
     choices: Iterator[tuple[int, bool]]
 
 
 class _Finder:
-    def __init__(self, component: Component, normals: Sequence[Normal], budget: Budget) -> None:
+    def __init__(self, component: KeyGroupModel, normals: Sequence[NormalizedOperation], budget: Budget) -> None:
         self._budget = budget
         self._required = sorted((normal for normal in normals if normal.required), key=lambda normal: normal.call)
         self._unknown = sorted((normal for normal in normals if not normal.required), key=lambda normal: normal.call)
@@ -132,7 +132,7 @@ class _Finder:
             if not stack:
                 return self._result(longest, self._due(longest[-1]))
 
-    def _frame(self, state: State, first: int, mask: int, unknowns: int, placed: Normal | None) -> _Frame:
+    def _frame(self, state: State, first: int, mask: int, unknowns: int, placed: NormalizedOperation | None) -> _Frame:
         return _Frame(state, first, mask, unknowns, placed, iter(self._choices(first, mask, unknowns)))
 
     def _choices(self, first: int, mask: int, unknowns: int) -> list[tuple[int, bool]]:
@@ -182,11 +182,11 @@ class _Finder:
         self._budget.check(self._remembered)
         return True
 
-    def _due(self, frame: _Frame) -> Normal:
+    def _due(self, frame: _Frame) -> NormalizedOperation:
         """Return the unplaced operation with the earliest response. Operations called after it must come later."""
         left = [n for n in range(frame.first, len(self._required)) if not frame.mask >> (n - frame.first) & 1]
         return self._required[min(left, key=lambda number: self._returns[number])]
 
-    def _result(self, stack: list[_Frame], stuck: Normal | None) -> Search:
+    def _result(self, stack: list[_Frame], stuck: NormalizedOperation | None) -> Search:
         order = tuple(frame.placed for frame in stack if frame.placed is not None)
         return Search(order, stack[-1].state, stuck)

@@ -38,14 +38,14 @@ def decode(coded: bytes) -> bytes:
 
 def _decode(coded: bytes) -> bytes:
     steps = _steps()
-    place, may_end = 0, True
+    state, may_end = 0, True
     found: list[bytes] = []
     for byte in coded:
-        place, first, _ = steps[place][byte >> 4]
-        if place < 0:
+        state, first, _ = steps[state][byte >> 4]
+        if state < 0:
             raise CompressionError("not Huffman codes")
-        place, second, may_end = steps[place][byte & 15]
-        if place < 0:
+        state, second, may_end = steps[state][byte & 15]
+        if state < 0:
             raise CompressionError("not Huffman codes")
         found += (first, second)
     if not may_end:
@@ -61,24 +61,24 @@ def _steps() -> list[list[Step]]:
     """Return the decoder's table, with a transition for each state and each value of four bits."""
     children = _tree()
     filling = {0}
-    place = 0
+    state = 0
     for _ in range(7):  # The last byte is padded with up to seven 1 bits.
-        place = children[place][1]
-        filling.add(place)
+        state = children[state][1]
+        filling.add(state)
     return [[_step(children, start, half, filling) for half in range(16)] for start in range(len(children))]
 
 
-def _step(children: list[list[int]], place: int, half: int, filling: set[int]) -> Step:
+def _step(children: list[list[int]], state: int, half: int, filling: set[int]) -> Step:
     symbols = bytearray()
     for shift in (3, 2, 1, 0):
-        place = children[place][half >> shift & 1]
-        if place < 0:
-            symbol = -1 - place
+        state = children[state][half >> shift & 1]
+        if state < 0:
+            symbol = -1 - state
             if symbol == END:
                 return -1, b"", False
             symbols.append(symbol)
-            place = 0
-    return place, bytes(symbols), place in filling
+            state = 0
+    return state, bytes(symbols), state in filling
 
 
 def _tree() -> list[list[int]]:
@@ -92,13 +92,13 @@ def _tree() -> list[list[int]]:
         code <<= length - length_before
         length_before = length
         for _, symbol in group:
-            place = 0
+            state = 0
             for shift in range(length - 1, 0, -1):
                 bit = code >> shift & 1
-                if not children[place][bit]:
-                    children[place][bit] = len(children)
+                if not children[state][bit]:
+                    children[state][bit] = len(children)
                     children.append([0, 0])
-                place = children[place][bit]
-            children[place][code & 1] = -1 - symbol
+                state = children[state][bit]
+            children[state][code & 1] = -1 - symbol
             code += 1
     return children

@@ -37,7 +37,7 @@ class ChangingContext(ssl.SSLContext):
     ) -> ssl.SSLObject:
         """The event loop calls this method for each new connection."""
         connection = self._current().wrap_bio(incoming, outgoing, *arguments, **options)
-        assert isinstance(connection, TellingHandshake), f"a context that makes {type(connection)}"
+        assert isinstance(connection, AlertingHandshake), f"a context that makes {type(connection)}"
         connection.outgoing = outgoing
         connection.failures = failures.get()
         return connection
@@ -56,7 +56,7 @@ def checked_by(check: Callable[[ssl.SSLObject], object]) -> type[ssl.SSLObject]:
     return CheckedHandshake
 
 
-class TellingHandshake(ssl.SSLObject):
+class AlertingHandshake(ssl.SSLObject):
     """Tells the client why its handshake failed.
 
     After a failed handshake, event loops close the connection without sending the alert in which OpenSSL tells the

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from raftkv.errors import ConfigError
-from raftkv.net.listeners.handshakes import TellingHandshake
+from raftkv.net.listeners.handshakes import AlertingHandshake
 from raftkv.net.pem import clean_pem_file, read_pem
 from raftkv.net.tls_config import TlsConfig
 
@@ -46,7 +46,7 @@ def make_context(config: TlsConfig, pair: ServerPair) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     _choose_versions_and_suites(context, config)
     context.set_alpn_protocols(PROTOCOLS)
-    context.sslobject_class = TellingHandshake
+    context.sslobject_class = AlertingHandshake
     # Disable the resumption of TLS sessions. A client that resumes a session does not send its CA certificates again,
     # so the server would not notice that a CA was revoked in the meantime.
     context.options |= ssl.OP_NO_TICKET | ssl.OP_NO_RENEGOTIATION

@@ -177,11 +177,11 @@ class FlightRecord:
         self.failover_at = self.failover_s = 0.0
         """Time of the last change of the leader (0 if there was none), and the seconds without a leader before it."""
         self._last_leader = NO_NODE
-        self.since = next((at for line in earlier if (at := _moment_of(line))), wall())
+        self.since = next((at for line in earlier if (at := _time_of(line))), wall())
         """Time of the oldest event that the flight record still contains."""
-        self.backup_at = next((_moment_of(line) for line in reversed(earlier) if _BACKUP in line), 0.0)
+        self.backup_at = next((_time_of(line) for line in reversed(earlier) if _BACKUP in line), 0.0)
         """Time at which a client last downloaded a backup of the data; 0 if the flight record contains no backup."""
-        self._crashes_at = [_moment_of(line) for line in earlier if _AFTER_CRASH.search(line)]
+        self._crashes_at = [_time_of(line) for line in earlier if _AFTER_CRASH.search(line)]
         if self._previous and self._previous.get("kind") != "stopped":
             self._crashes_at.append(wall())
 
@@ -530,7 +530,7 @@ def _last_event(lines: Sequence[bytes]) -> dict[str, Any]:
     return {}
 
 
-def _moment_of(line: bytes) -> float:
+def _time_of(line: bytes) -> float:
     """The time of an event; 0 if the line is not an event."""
     try:
         event = json.loads(line)

@@ -14,7 +14,7 @@ from raftkv.raft import Raft
 from raftkv.raft.quorum import has_quorum
 from raftkv.raft.types import NodeId
 
-NEWS_S: Final = 0.3
+TERM_REPORT_S: Final = 0.3
 """Time in which a running member reports a new term, in addition to its round trip."""
 
 
@@ -36,7 +36,7 @@ class FormerLeaders:
     def sign_of_life(self, node: NodeId) -> None:
         """Start the time limit. A paused leader needs none, because it reads everything at once when it continues."""
         if self._left_s.get(node) == math.inf:
-            self._left_s[node] = NEWS_S + self._peers[node].lasting_round_trip_s
+            self._left_s[node] = TERM_REPORT_S + self._peers[node].lasting_round_trip_s
 
     def tick(self, passed_s: float) -> list[NodeId]:
         """Return the peers whose connections should be reset: each once, and only if a quorum does not need it."""

@@ -83,7 +83,7 @@ class HealthSample:
     """Duration so far of the check of the free space, which can hang like a write; 0 if none is in progress."""
 
 
-class HealthJudge:
+class HealthEvaluator:
     """Decides from measurements whether a node is healthy."""
 
     def __init__(self, watchdogs: Watchdogs) -> None:
@@ -105,10 +105,10 @@ class HealthJudge:
     def health(self) -> Health:
         return self._health
 
-    def observe(self, signs: HealthSample, now_s: float) -> Health:
+    def observe(self, measurements: HealthSample, now_s: float) -> Health:
         """Return the node's health after this sample. Call it regularly and after every late tick, with the time of a monotonic clock."""
-        self._measure_strain(signs, now_s)
-        found = self._symptoms(signs, now_s)
+        self._measure_strain(measurements, now_s)
+        found = self._symptoms(measurements, now_s)
         if found:
             self._sick_at = now_s
             worst = max(severity for severity, _ in found)
@@ -118,35 +118,35 @@ class HealthJudge:
             self._health = Health()
         return self._health
 
-    def _measure_strain(self, signs: HealthSample, now_s: float) -> None:
-        dogs, strains = self._watchdogs, self._strains
-        write_s = max(signs.log_write_s, signs.space_check_s)
-        stuck = max(_multiple(write_s, dogs.fsync_s), _multiple(signs.apply_wait_s, dogs.apply_s))
-        stuck = max(stuck, min(_multiple(signs.starved_s, LAGS_MIN * dogs.loop_s), STARVED_STRAIN_MAX))
-        late = _multiple(signs.loop_lag_s, dogs.loop_s)
+    def _measure_strain(self, measurements: HealthSample, now_s: float) -> None:
+        limits, strains = self._watchdogs, self._strains
+        write_s = max(measurements.log_write_s, measurements.space_check_s)
+        stuck = max(_multiple(write_s, limits.fsync_s), _multiple(measurements.apply_wait_s, limits.apply_s))
+        stuck = max(stuck, min(_multiple(measurements.starved_s, LAGS_MIN * limits.loop_s), STARVED_STRAIN_MAX))
+        late = _multiple(measurements.loop_lag_s, limits.loop_s)
         self.strain = max(stuck, late)
         # A single pause of the process, however long, does not make a node unfit to lead.
         strain = max(stuck, min(late, 1.0))
         while strains and strains[-1][1] <= strain:
             strains.pop()
         strains.append((now_s, strain))
-        while strains[0][0] < now_s - dogs.recovery_s:
+        while strains[0][0] < now_s - limits.recovery_s:
             strains.popleft()
 
-    def _symptoms(self, signs: HealthSample, now_s: float) -> list[tuple[Severity, str]]:
-        dogs = self._watchdogs
+    def _symptoms(self, measurements: HealthSample, now_s: float) -> list[tuple[Severity, str]]:
+        limits = self._watchdogs
         found: list[tuple[Severity, str]] = []
-        free = signs.disk_free_bytes
-        if free is not None and free < dogs.disk_free_bytes:
+        free = measurements.disk_free_bytes
+        if free is not None and free < limits.disk_free_bytes:
             found.append((Severity.FULL, f"{free >> 20} MiB are free on the disk"))
-        write_s = max(signs.log_write_s, signs.space_check_s)
-        if 0 < dogs.fsync_s < write_s:
+        write_s = max(measurements.log_write_s, measurements.space_check_s)
+        if 0 < limits.fsync_s < write_s:
             found.append((Severity.STUCK, f"the disk has not responded for {write_s:.2f} s"))
-        if 0 < dogs.apply_s < signs.apply_wait_s:
-            found.append((Severity.STUCK, f"nothing was applied for {signs.apply_wait_s:.2f} s"))
-        if 0 < LAGS_MIN * dogs.loop_s < signs.starved_s:
+        if 0 < limits.apply_s < measurements.apply_wait_s:
+            found.append((Severity.STUCK, f"nothing was applied for {measurements.apply_wait_s:.2f} s"))
+        if 0 < LAGS_MIN * limits.loop_s < measurements.starved_s:
             found.append((Severity.SLOW, "the process is paused or gets no processor for most of the time"))
-        if self._is_late(signs.loop_lag_s, now_s):
+        if self._is_late(measurements.loop_lag_s, now_s):
             found.append((Severity.SLOW, f"the event loop was stalled {len(self._late_ticks)} times"))
         return found
 

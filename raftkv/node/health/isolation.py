@@ -13,8 +13,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raftkv.node.health.peer_table import PeerTable
-from raftkv.node.health.serving import ISOLATED, NO_QUORUM, NO_TROUBLE, Trouble
-from raftkv.node.health.waits import PATIENCE_S, WAIT_RATIO
+from raftkv.node.health.serving import ISOLATED, NO_IMPAIRMENT, NO_QUORUM, Impairment
+from raftkv.node.health.waits import TOLERATED_WAIT_S, WAIT_RATIO
 from raftkv.raft import Raft
 from raftkv.raft.quorum import has_quorum, is_half, quorum_value
 
@@ -34,19 +34,19 @@ class Isolation:
         self._needed_at = 0.0
         """When the others last had no quorum without this member. After their return, they need time to make contact."""
 
-    def tick(self, passed_s: float) -> Trouble:
+    def tick(self, passed_s: float) -> Impairment:
         self._now_s += passed_s
         is_cut_off = self._raft.is_cut_off or (self._cut_off_s > 0 and self._is_still_alone())
         self._cut_off_s = self._cut_off_s + passed_s if is_cut_off else 0.0
         # The core needs more than an election timeout to detect a partition.
-        waited_s = max(self._cut_off_s and self._cut_off_s + min(self._timeout_s, PATIENCE_S), self._silence_s())
+        waited_s = max(self._cut_off_s and self._cut_off_s + min(self._timeout_s, TOLERATED_WAIT_S), self._silence_s())
         if not waited_s:
-            return NO_TROUBLE
+            return NO_IMPAIRMENT
         if not self._might_others_serve():
             self._needed_at = self._now_s
-        if min(waited_s, self._now_s - self._needed_at) > PATIENCE_S:
-            return Trouble(ISOLATED, waited_s)
-        return Trouble(NO_QUORUM, waited_s) if self._cut_off_s else NO_TROUBLE
+        if min(waited_s, self._now_s - self._needed_at) > TOLERATED_WAIT_S:
+            return Impairment(ISOLATED, waited_s)
+        return Impairment(NO_QUORUM, waited_s) if self._cut_off_s else NO_IMPAIRMENT
 
     def _is_still_alone(self) -> bool:
         """The core counts a received snapshot as a new contact, although a slow disk might have held it since before the
@@ -56,18 +56,18 @@ class Isolation:
         if raft.leader == raft.node_id:
             return False
         silences_s = (self._peers[node].silent_s for node in (raft.leader, *raft.membership.members))
-        return min((one for one in silences_s if one is not None), default=0.0) > PATIENCE_S
+        return min((one for one in silences_s if one is not None), default=0.0) > TOLERATED_WAIT_S
 
     def _silence_s(self) -> float:
         """Return for how long the leader and a quorum have been silent; 0 unless a quorum would have stopped waiting."""
-        if self._timeout_s <= PATIENCE_S:
+        if self._timeout_s <= TOLERATED_WAIT_S:
             return 0.0
         raft = self._raft
         peers = [(node, self._peers[node]) for node in raft.membership.members]
         received_at = {node: self._now_s - peer.silent_s for node, peer in peers if peer.silent_s is not None}
         quorum_at = quorum_value(raft.membership, received_at | {raft.node_id: self._now_s}, unknown=min) or 0.0
         silent_s = self._now_s - max(quorum_at, received_at.get(raft.leader, 0.0))
-        if silent_s <= PATIENCE_S:
+        if silent_s <= TOLERATED_WAIT_S:
             return 0.0
         # A follower reports its election timeout as its `wait_s`.
         timeouts_s = {node: peer.wait_s for node, peer in peers if peer.wait_s is not None}

@@ -1,7 +1,7 @@
 """Decides whether a follower *objects* to its leader, because the other voters have much better links.
 
                 the leader's messages are                 a quorum without the leader receives
-                late for two election timeouts            `BETTER` times the leader's traffic
+                late for two election timeouts            `BETTER_RATIO` times the leader's traffic
     content ──────────────────────────────────► trial ────────────────────────────────────────► objects
 
 The links between followers are idle, so only a *trial* with padded pings shows whether they are as narrow as the
@@ -43,7 +43,7 @@ DISTANT_SHARE: Final = 1 / 6
 """The leader is distant if `DISTANT_PINGS` in a row take this share of an election timeout, and at least `REMOTE_S`."""
 CHOSEN_MARGIN: Final = 1.5
 """The round trip to a leader that an operator has chosen may grow by this factor."""
-BETTER: Final = 3.0
+BETTER_RATIO: Final = 3.0
 TRIAL_S: Final = 0.05
 TRIAL_ROUND_TRIPS: Final = 4
 """A trial may take `TRIAL_S` and this many round trips, because TCP starts slowly on an idle link."""
@@ -54,7 +54,7 @@ TRIAL_SHARE: Final = 0.1
 """Failed trials occupy a link for at most this share of the time."""
 OBJECTION_S: Final = 3.0
 """How long an objection lasts after the start of its trial."""
-TRUCE_S: Final = 30.0
+GRACE_S: Final = 30.0
 """The successor of a replaced leader is safe for this time. The time doubles if it is then replaced, too, because the
 cause seems to be the work of a leader, such as sending a snapshot, which must be able to end.
 """
@@ -70,7 +70,7 @@ class LeaderLink:
         self._timeout_s = timeout_s
         self._replaced = NO_NODE
         self._replaced_at = -math.inf
-        self._truce_s = TRUCE_S
+        self._grace_s = GRACE_S
         self.follow(NO_NODE)
 
     def follow(self, leader: NodeId, chosen_s: float = 0.0) -> None:
@@ -102,8 +102,8 @@ class LeaderLink:
     def replaced(self) -> None:
         """Record that a quorum has objected."""
         if self._leader != self._replaced:
-            is_repeated = self._now() - self._replaced_at < 2 * self._truce_s
-            self._truce_s = 2 * self._truce_s if is_repeated else TRUCE_S
+            is_repeated = self._now() - self._replaced_at < 2 * self._grace_s
+            self._grace_s = 2 * self._grace_s if is_repeated else GRACE_S
         self._replaced, self._replaced_at = self._leader, self._now()
 
     def tick(
@@ -118,7 +118,7 @@ class LeaderLink:
             return
         reach_s = to_quorum(round_trips_s, self._raft.membership, self._raft.node_id, leader)
         # If all members are far apart, every ping would be late, and one hiccup would then begin a trial.
-        usual_s = BETTER * reach_s if reach_s < math.inf else 0.0
+        usual_s = BETTER_RATIO * reach_s if reach_s < math.inf else 0.0
         limit_s = max(self._timeout_s / 2, self._accepted_s, usual_s) + BUSY_DELAY_S * min(strain, 1.0)
         late_s = self._ping(passed_s, limit_s, is_used=is_used)
         if len(self._distances_s) == DISTANT_PINGS and not late_s:
@@ -173,12 +173,12 @@ class LeaderLink:
         self, round_trips_s: Mapping[NodeId, float], reach_s: float, bytes_per_s: float, delay_s: float
     ) -> None:
         raft, leader = self._raft, self._leader
-        is_truce = leader != self._replaced and self._now() - self._replaced_at <= self._truce_s
-        if is_truce or self._now() < self._trial_at:
+        is_in_grace = leader != self._replaced and self._now() - self._replaced_at <= self._grace_s
+        if is_in_grace or self._now() < self._trial_at:
             return
         allowed_s = TRIAL_S + TRIAL_ROUND_TRIPS * reach_s
-        size = max(TRIAL_BYTES_MIN, BETTER * bytes_per_s * len(round_trips_s) * allowed_s)
-        if BETTER * reach_s >= delay_s or size > TRIAL_BYTES_MAX:
+        size = max(TRIAL_BYTES_MIN, BETTER_RATIO * bytes_per_s * len(round_trips_s) * allowed_s)
+        if BETTER_RATIO * reach_s >= delay_s or size > TRIAL_BYTES_MAX:
             return
         began, times_s = self._now(), {}
 
@@ -191,6 +191,6 @@ class LeaderLink:
                     self._objects_until = began + OBJECTION_S
                     self._trial_at = max(self._trial_at, began + OBJECTION_S / 2)
 
-        self._trial_at = began + TRUCE_S
+        self._trial_at = began + GRACE_S
         for node in sorted(raft.membership.voters & round_trips_s.keys() - {leader}):
             self._transport.ping(node, int(size), partial(answered, node))

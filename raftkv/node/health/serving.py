@@ -32,14 +32,14 @@ ISOLATED: Final = "it is cut off from the other members"
 NO_QUORUM: Final = "it cannot reach a quorum"
 
 
-class Trouble(NamedTuple):
+class Impairment(NamedTuple):
     """Why requests wait at this member, and for how long they have. An empty reason means that they do not."""
 
     reason: str = ""
     waited_s: float = 0.0
 
 
-NO_TROUBLE: Final = Trouble()
+NO_IMPAIRMENT: Final = Impairment()
 
 
 class Serving:
@@ -96,13 +96,13 @@ class Serving:
         """Call `listener` whenever `tick` has changed the state."""
         self._listeners.append(listener)
 
-    def tick(self, passed_s: float, trouble: Trouble, *, has_leader: bool) -> None:
+    def tick(self, passed_s: float, impairment: Impairment, *, has_leader: bool) -> None:
         before, was_refusing = (self.reason, self.refusal, self.is_leaderless), bool(self.refusal)
         self.has_had_leader |= has_leader
         self._leaderless_s = 0.0 if has_leader else self._leaderless_s + passed_s
         self._defragmenting_s = self._defragmenting_s + passed_s if self.is_defragmenting else 0.0
-        self.reason, self.refusal = trouble.reason, ""
-        if self.reason and (was_refusing or trouble.waited_s >= REFUSE_AFTER_S):
+        self.reason, self.refusal = impairment.reason, ""
+        if self.reason and (was_refusing or impairment.waited_s >= REFUSE_AFTER_S):
             self.refusal = NO_LEADER if self.is_cut_off else self.advice
         self.is_leaderless = self.refusal == NO_LEADER or self._leaderless_s >= self._leaderless_max_s
         if self.refusal and not was_refusing:

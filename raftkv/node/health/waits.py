@@ -6,7 +6,7 @@ Each member measures its *wait*, which is the longest of these times, whatever t
 - since its oldest unanswered write was proposed;
 - since a write to its disk began, or since its process has had almost no CPU time.
 
-The leader reports its own wait. A follower is impaired if it waits for `PATIENCE_S`, and `WAIT_RATIO` times as long as
+The leader reports its own wait. A follower is impaired if it waits for `TOLERATED_WAIT_S`, and `WAIT_RATIO` times as long as
 the leader. If all members are slow, or the quorum needs this follower, the leader waits as well, and nobody refuses. A
 leader is not impaired.
 
@@ -27,11 +27,11 @@ from typing import Final
 from raftkv.node.health.entry_ages import EntryAges
 from raftkv.node.health.health import HealthSample
 from raftkv.node.health.peer_table import PeerTable
-from raftkv.node.health.serving import NO_TROUBLE, REFUSE_AFTER_S, Trouble
+from raftkv.node.health.serving import NO_IMPAIRMENT, REFUSE_AFTER_S, Impairment
 from raftkv.raft import Raft
 from raftkv.raft.quorum import has_quorum, quorum_value
 
-PATIENCE_S: Final = 1.0
+TOLERATED_WAIT_S: Final = 1.0
 START_S: Final = 10.0
 """Time after its start in which a member may catch up, while requests wait."""
 WAIT_RATIO: Final = 3.0
@@ -47,7 +47,7 @@ class Waits:
     """Compares this member's wait with that of its leader. Times leave out the stalls of this process.
 
     Attributes:
-        patience_s: the longest wait at which this member is not impaired; infinite if no other member would be better.
+        tolerated_wait_s: the longest wait at which this member is not impaired; infinite if no other member would be better.
     """
 
     def __init__(self, raft: Raft, peers: PeerTable, *, timeout_s: float) -> None:
@@ -60,8 +60,8 @@ class Waits:
         self._has_caught_up = False
         self._term = raft.term
         self._known = EntryAges(0, 0.0)
-        self._trouble = NO_TROUBLE
-        self.patience_s = math.inf
+        self._impairment = NO_IMPAIRMENT
+        self.tolerated_wait_s = math.inf
 
     @property
     def reported_wait_s(self) -> float:
@@ -72,13 +72,19 @@ class Waits:
         return max(self._leader_wait_s, quorum_value(raft.membership, timeouts_s, unknown=min) or 0.0)
 
     def tick(
-        self, passed_s: float, signs: HealthSample, *, done_index: int, unanswered_s: float, is_excused: bool = False
-    ) -> Trouble:
+        self,
+        passed_s: float,
+        measurements: HealthSample,
+        *,
+        done_index: int,
+        unanswered_s: float,
+        is_excused: bool = False,
+    ) -> Impairment:
         """Measure again.
 
         Args:
             passed_s: time since the last call.
-            signs: the measurements of the watchdogs.
+            measurements: the measurements of the watchdogs.
             done_index: the last entry that the state machine has finished.
             unanswered_s: for how long the oldest write is overdue.
             is_excused: whether maintenance is in progress, whose time does not count towards a refusal.
@@ -88,40 +94,42 @@ class Waits:
         if is_excused:
             self._excused_at = self._now_s
         behind_s = self._behind_s(done_index)
-        self.patience_s, trouble = math.inf, NO_TROUBLE
+        self.tolerated_wait_s, impairment = math.inf, NO_IMPAIRMENT
         if raft.leader == raft.node_id:
-            self._lead(max(behind_s, signs.log_write_s, signs.starved_s))
+            self._lead(max(behind_s, measurements.log_write_s, measurements.starved_s))
         # A report from before the election counts, too, because the next one might wait behind large messages.
         elif (report := leader.condition) is not None:
             has_reached = report.term == raft.term and done_index >= report.commit_index
             self._has_caught_up |= has_reached or self._now_s > START_S
-            local_s = max(PATIENCE_S, WAIT_RATIO * report.wait_s)
-            self.patience_s = local_s + leader.round_trip_s
-            trouble = self._longest_wait(signs, behind_s, unanswered_s, local_s)
-        if signs.starved_s > PATIENCE_S and self._has_caught_up and self._is_disconnected():
-            trouble = Trouble(STARVED, signs.starved_s)
-        self._trouble = trouble
-        return trouble
+            local_s = max(TOLERATED_WAIT_S, WAIT_RATIO * report.wait_s)
+            self.tolerated_wait_s = local_s + leader.round_trip_s
+            impairment = self._longest_wait(measurements, behind_s, unanswered_s, local_s)
+        if measurements.starved_s > TOLERATED_WAIT_S and self._has_caught_up and self._is_disconnected():
+            impairment = Impairment(STARVED, measurements.starved_s)
+        self._impairment = impairment
+        return impairment
 
-    def _longest_wait(self, signs: HealthSample, behind_s: float, unanswered_s: float, local_s: float) -> Trouble:
+    def _longest_wait(
+        self, measurements: HealthSample, behind_s: float, unanswered_s: float, local_s: float
+    ) -> Impairment:
         """Return the likely cause of the waits that are too long. `local_s` is `tolerated_wait_s` without a round trip."""
-        share = 0.5 if self._trouble.reason else 1.0
-        unexcused_s, distance_s = self._now_s - self._excused_at, self.patience_s - local_s
+        share = 0.5 if self._impairment.reason else 1.0
+        unexcused_s, distance_s = self._now_s - self._excused_at, self.tolerated_wait_s - local_s
         waits_s = {}
-        if signs.starved_s > share * local_s:
-            waits_s[STARVED] = signs.starved_s
-        if signs.log_write_s > share * local_s:
-            waits_s["its disk does not respond"] = min(signs.log_write_s, unexcused_s)
-        if self._has_caught_up and behind_s > share * self.patience_s:
+        if measurements.starved_s > share * local_s:
+            waits_s[STARVED] = measurements.starved_s
+        if measurements.log_write_s > share * local_s:
+            waits_s["its disk does not respond"] = min(measurements.log_write_s, unexcused_s)
+        if self._has_caught_up and behind_s > share * self.tolerated_wait_s:
             waits_s["it is behind the other members"] = min(behind_s - distance_s, unexcused_s)
-        if self._has_caught_up and unanswered_s > self.patience_s:
+        if self._has_caught_up and unanswered_s > self.tolerated_wait_s:
             waits_s[UNANSWERED] = min(unanswered_s - distance_s, unexcused_s)
-            is_relapse = self._now_s - self._unanswered_at < UNANSWERED_KEPT_S + 2 * self.patience_s
+            is_relapse = self._now_s - self._unanswered_at < UNANSWERED_KEPT_S + 2 * self.tolerated_wait_s
             if is_relapse or waits_s[UNANSWERED] >= REFUSE_AFTER_S:
                 self._unanswered_at = self._now_s
         if self._now_s - self._unanswered_at < UNANSWERED_KEPT_S:
             waits_s[UNANSWERED] = REFUSE_AFTER_S
-        return Trouble(next(iter(waits_s), ""), max(waits_s.values(), default=0.0))
+        return Impairment(next(iter(waits_s), ""), max(waits_s.values(), default=0.0))
 
     def _is_disconnected(self) -> bool:
         raft, connected = self._raft, self._peers.connected()

@@ -34,7 +34,7 @@ WAITS_S: Final = (STEADY_S, STEADY_S, STEADY_S, STEADY_S, 20.0, 40.0, 120.0, 600
 `WINDOW_S`. A few restarts cost nothing, but a member that fails whenever it leads is tried less and less often.
 """
 WINDOW_S: Final = 3600.0
-LASTING_LOOKS: Final = 4
+LASTING_POLLS: Final = 4
 """A reason must hold at this many polls in a row. Reports of the same event can be two seconds apart."""
 
 
@@ -88,7 +88,7 @@ class Placement:
         self._fit_since: dict[NodeId, float] = {}
         self._transfers: deque[tuple[float, NodeId]] = deque()
         """Time and target of the transfers that this member has begun within `WINDOW_S`."""
-        self._reasons: deque[tuple[int, Reason] | None] = deque(maxlen=LASTING_LOOKS)
+        self._reasons: deque[tuple[int, Reason] | None] = deque(maxlen=LASTING_POLLS)
         """The term and the reason for a transfer at each of the last polls."""
 
     def poll(self, now_s: float, links: Mapping[NodeId, Distance], reports: Mapping[NodeId, Candidacy]) -> None:
@@ -124,7 +124,7 @@ class Placement:
         """
         move = better_leader(self.own, self._candidates(current), is_chosen=is_chosen)
         self._reasons.append(None if move is None else (self._raft.term, move.reason))
-        if move is None or self._reasons.count(self._reasons[-1]) < LASTING_LOOKS:
+        if move is None or self._reasons.count(self._reasons[-1]) < LASTING_POLLS:
             return None
         self._reasons.clear()
         self._transfers.append((self._now_s, move.target))

@@ -62,10 +62,10 @@ SHORT_ESTIMATE_COST: Final = 20_000
 """A short estimate can run on the event loop, so it stops at this total, after about 5 ms."""
 ESTIMATES_MAX: Final = 256
 """Maximum number of writes in one job of the state machine."""
-UNSEEN_READS_MAX: Final = 128
+UNESTIMATED_READS_MAX: Final = 128
 """Number of values that writes in flight may read without an estimate. One txn can read as many."""
-UNSEEN_READ_COST: Final = TURN_COST / UNSEEN_READS_MAX
-UNSEEN_READS_EACH_MAX: Final = 4
+UNESTIMATED_READ_COST: Final = TURN_COST / UNESTIMATED_READS_MAX
+UNESTIMATED_READS_EACH_MAX: Final = 4
 
 
 class ReadSets(NamedTuple):
@@ -220,7 +220,7 @@ class CostScheduler:
         """Pass a write on to `proposals`, now or in its turn. Raises ResourceExhausted if too many wait."""
         write = _Write(submission, read_sets, None if read_sets else 0)
         self._proposals.queue.check_room(submission, coming_bytes=self.bytes)
-        if read_sets and submission.connection not in self.lines and self._begins_unseen(write, read_sets):
+        if read_sets and submission.connection not in self.lines and self._begins_without_estimate(write, read_sets):
             self._proposals.submit(submission, has_room=True)
             return
         self._join(write)
@@ -228,15 +228,15 @@ class CostScheduler:
             self._short_estimates.append(write)
             self.release()
 
-    def _begins_unseen(self, write: _Write, read_sets: ReadSets) -> bool:
+    def _begins_without_estimate(self, write: _Write, read_sets: ReadSets) -> bool:
         """Spare a write the estimate if it would go at once even at its highest cost."""
         cost, free_bytes = 0.0, max(1, self.reservations.free_bytes)
-        returned_cost = max(UNSEEN_READ_COST, TURN_COST * VALUE_BYTES_MAX / free_bytes)
+        returned_cost = max(UNESTIMATED_READ_COST, TURN_COST * VALUE_BYTES_MAX / free_bytes)
         for read_set in read_sets.by_position.values():
-            if (count := values_read(read_set)) > UNSEEN_READS_EACH_MAX:
+            if (count := values_read(read_set)) > UNESTIMATED_READS_EACH_MAX:
                 cost = math.inf
                 break
-            cost += count * (returned_cost if returns_values(read_set) else UNSEEN_READ_COST)
+            cost += count * (returned_cost if returns_values(read_set) else UNESTIMATED_READ_COST)
         if cost <= TURN_COST and self._cheap.has_room(TURN_COST + cost):
             self._cheap.begin(write, cost)
             return True
@@ -379,12 +379,12 @@ class CostScheduler:
             return
         self._is_estimating[is_short] = True
         each_max, all_max = (CHEAP_COST, SHORT_ESTIMATE_COST) if is_short else (ALONE_COST, 2 * TURN_COST)
-        look = EstimateJob(self._estimator, self._windows, is_short, CHEAP_COST, each_max, all_max)
+        estimate_job = EstimateJob(self._estimator, self._windows, is_short, CHEAP_COST, each_max, all_max)
         first = [
             (one.submission, one.read_sets.by_position if one.read_sets else {})
             for one in islice(writes, ESTIMATES_MAX)
         ]
-        job = partial(look.estimates, first)
+        job = partial(estimate_job.estimates, first)
         self._applier.call(job, partial(self._estimated, writes, is_short), is_short=is_short, is_local=is_short)
 
     def _estimated(self, writes: deque[_Write], is_short: bool, estimates: list[Estimate]) -> None:

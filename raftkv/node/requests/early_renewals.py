@@ -16,7 +16,7 @@ from functools import partial
 from typing import Final
 
 from raftkv.node.ports import ApplierPort
-from raftkv.node.requests.proposals import Batch, Proposals
+from raftkv.node.requests.proposals import PendingProposal, Proposals
 from raftkv.node.requests.write_queue import Renewal, Submission
 from raftkv.pb import rpc_pb2
 from raftkv.raft import Raft
@@ -26,19 +26,19 @@ from raftkv.state.machine import StateMachine
 from raftkv.state.machine.backlog import Backlog
 from raftkv.state.mvcc.store import Store
 
-PATIENCE_S: Final = 0.1
+FIRST_CHECK_S: Final = 0.1
 """A renewal waits this long for its turn. A busy member has a shorter backlog (`write_throttle`), and need not read it twice."""
 RECHECK_S: Final = 0.5
 """Interval at which uncertain renewals are checked again. The entry that made them uncertain might have been applied."""
 READ_BYTES: Final = 1 << 20
 """One check reads about this much of the backlog, which takes up to 0.1 s."""
 CHECKED_MAX: Final = 4096
-"""One check begins no further batch after this many renewals."""
+"""One check begins no further proposal after this many renewals."""
 
 Asked = dict[int, list[tuple[Caller, Sequence[int]]]]
-"""By the sequence number of a batch, the caller and the unanswered leases of each of its submissions."""
+"""By the sequence number of a proposal, the caller and the unanswered leases of each of its submissions."""
 Found = dict[int, list[dict[int, rpc_pb2.LeaseKeepAliveResponse]]]
-"""For those of the batches that are committed, the responses to the certain renewals of each submission."""
+"""For those of the proposals that are committed, the responses to the certain renewals of each submission."""
 
 
 class EarlyRenewals:
@@ -65,25 +65,30 @@ class EarlyRenewals:
         if self._backlog is not None and self._backlog.index <= applied_index:
             self._backlog = None
         is_late = applied_index < self._late_index
-        if applied_index == given_index or not (due := self._due(0.0 if is_late else PATIENCE_S)):
+        if applied_index == given_index or not (due := self._due(0.0 if is_late else FIRST_CHECK_S)):
             return
         if not is_late:
             self._late_index = given_index
         backlog = self._backlog or Backlog(applied_index, (self._proposals.origin, self._proposals.incarnation))
         self._backlog, self._is_checking = backlog, True
-        asked = {batch.sequence: [(one.caller, _renewal_of(one).leases) for one in batch.submissions] for batch in due}
+        asked = {
+            proposal.sequence: [(one.caller, _renewal_of(one).leases) for one in proposal.submissions]
+            for proposal in due
+        }
         check = partial(_check, backlog, self._entries_after(backlog.index), applied_index, asked)
         self._applier.call(check, partial(self._checked, due), is_urgent=True)
 
-    def _due(self, patience_s: float) -> list[Batch]:
-        """Return the batches to check. New ones come first, so that uncertain renewals delay no others."""
+    def _due(self, first_check_s: float) -> list[PendingProposal]:
+        """Return the proposals to check. New ones come first, so that uncertain renewals delay no others."""
         now, count = self._now(), 0
-        due: list[Batch] = []
-        for batch in sorted(self._proposals.renewals(), key=lambda one: one.checked_at or 0.0):
-            due_at = batch.sent_at + patience_s if batch.checked_at is None else batch.checked_at + RECHECK_S
+        due: list[PendingProposal] = []
+        for proposal in sorted(self._proposals.renewals(), key=lambda one: one.checked_at or 0.0):
+            due_at = (
+                proposal.sent_at + first_check_s if proposal.checked_at is None else proposal.checked_at + RECHECK_S
+            )
             if due_at <= now and count < CHECKED_MAX:
-                due.append(batch)
-                count += sum(len(_renewal_of(one).leases) for one in batch.submissions)
+                due.append(proposal)
+                count += sum(len(_renewal_of(one).leases) for one in proposal.submissions)
         return due
 
     def _entries_after(self, index: int) -> list[Entry]:
@@ -95,13 +100,13 @@ class EarlyRenewals:
             size_bytes += entries[-1].size
         return entries
 
-    def _checked(self, batches: list[Batch], found: Found) -> None:
+    def _checked(self, proposals: list[PendingProposal], found: Found) -> None:
         self._is_checking = False
-        for batch in batches:
-            if batch.sequence not in found:
+        for proposal in proposals:
+            if proposal.sequence not in found:
                 continue
-            batch.checked_at = self._now()
-            for submission, responses in zip(batch.submissions, found[batch.sequence], strict=True):
+            proposal.checked_at = self._now()
+            for submission, responses in zip(proposal.submissions, found[proposal.sequence], strict=True):
                 if submission.future.done():
                     continue
                 renewal = _renewal_of(submission)
@@ -112,7 +117,7 @@ class EarlyRenewals:
 
 
 def _renewal_of(submission: Submission) -> Renewal:
-    assert submission.renewal is not None, "a batch of renewals with another command"
+    assert submission.renewal is not None, "a proposal of renewals with another command"
     return submission.renewal
 
 

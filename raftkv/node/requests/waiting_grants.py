@@ -12,12 +12,12 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from raftkv.node.requests.deadlines import Reply
-from raftkv.node.requests.proposals import Batch
+from raftkv.node.requests.proposals import PendingProposal
 from raftkv.node.requests.write_queue import Renewal, Submission
 from raftkv.pb import store_pb2
 
-PATIENCE_S: Final = 0.5
-"""A batch is searched for grants after this time. The shortest lease lasts three times as long."""
+SEARCH_AFTER_S: Final = 0.5
+"""A proposal is searched for grants after this time. The shortest lease lasts three times as long."""
 RENEWALS_PER_TTL: Final = 3
 
 
@@ -39,27 +39,27 @@ class WaitingGrants:
 
     def __init__(self, renew: Callable[[Submission], None]) -> None:
         self._renew = renew
-        self._by_batch: dict[int, list[_Grants]] = {}
+        self._by_proposal: dict[int, list[_Grants]] = {}
 
-    def tick(self, now_s: float, batches: Iterable[Batch]) -> None:
-        """Renew the leases that are due, given the batches that wait for a backlog, oldest first."""
-        before, self._by_batch = self._by_batch, {}
-        for batch in batches:
-            if now_s - batch.sent_at < PATIENCE_S:
+    def tick(self, now_s: float, proposals: Iterable[PendingProposal]) -> None:
+        """Renew the leases that are due, given the proposals that wait for a backlog, oldest first."""
+        before, self._by_proposal = self._by_proposal, {}
+        for proposal in proposals:
+            if now_s - proposal.sent_at < SEARCH_AFTER_S:
                 break
-            found = before.pop(batch.sequence) if batch.sequence in before else list(_grants_in(batch))
-            self._by_batch[batch.sequence] = found
-        for grants in (one for found in self._by_batch.values() for one in found):
+            found = before.pop(proposal.sequence) if proposal.sequence in before else list(_grants_in(proposal))
+            self._by_proposal[proposal.sequence] = found
+        for grants in (one for found in self._by_proposal.values() for one in found):
             if now_s - grants.renewed_at >= grants.every_s and not grants.submission.future.done():
                 grants.renewed_at = now_s
                 self._renew(_renewal_of(grants))
 
 
-def _grants_in(batch: Batch) -> Iterator[_Grants]:
+def _grants_in(proposal: PendingProposal) -> Iterator[_Grants]:
     """The lease behind a key's own TTL (`countsStops`, `grantedAtMs`) is left alone, because a renewal would remove its
     expiry time.
     """
-    for submission in batch.submissions:
+    for submission in proposal.submissions:
         ttls_s = {}
         for command in store_pb2.BatchRequest.FromString(submission.commands).commands:
             if command.HasField("lease_grant"):
@@ -69,8 +69,8 @@ def _grants_in(batch: Batch) -> Iterator[_Grants]:
             elif command.HasField("lock") and command.lock.grant_ttl and not command.lock.leaves:
                 ttls_s[command.lock.lease] = command.lock.grant_ttl
         if ttls_s:
-            every_s = max(PATIENCE_S, min(ttls_s.values()) / RENEWALS_PER_TTL)
-            yield _Grants(submission, list(ttls_s), every_s, batch.sent_at)
+            every_s = max(SEARCH_AFTER_S, min(ttls_s.values()) / RENEWALS_PER_TTL)
+            yield _Grants(submission, list(ttls_s), every_s, proposal.sent_at)
 
 
 def _renewal_of(grants: _Grants) -> Submission:
@@ -78,9 +78,9 @@ def _renewal_of(grants: _Grants) -> Submission:
     if grants.reply is not None:
         grants.reply.cancel()
     grants.reply = Reply(lambda _: None, {})
-    batch = store_pb2.BatchRequest()
+    request = store_pb2.BatchRequest()
     for lease_id in grants.leases:
-        batch.commands.add().lease_renew.ID = lease_id
+        request.commands.add().lease_renew.ID = lease_id
     renewal = Renewal(grants.leases, lambda _: None)
     caller = grants.submission.caller
-    return Submission(batch.SerializeToString(), len(grants.leases), grants.reply, caller, renewal=renewal)
+    return Submission(request.SerializeToString(), len(grants.leases), grants.reply, caller, renewal=renewal)

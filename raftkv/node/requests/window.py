@@ -1,10 +1,10 @@
-"""Decides how many batches of writes, or rounds of reads, may be in flight. Further requests wait, and share the next.
+"""Decides how many proposals of writes, or rounds of reads, may be in flight. Further requests wait, and share the next.
 
 Waiting saves processor time, which only a busy node needs. Any other node fills its link: the window is as large as the
-number of batches that it could process during one round trip. The round trip is the time of the fastest recent batch,
+number of proposals that it could process during one round trip. The round trip is the time of the fastest recent proposal,
 because the others have also waited for a processor.
 
-The node is *busy* if its batches usually take much longer than that, or if it gets many requests.
+The node is *busy* if its proposals usually take much longer than that, or if it gets many requests.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Final
 
 SIZE_MAX: Final = 32
 BUSY_RATIO: Final = 2.0
-"""Limit for the usual time of a batch, as a multiple of the fastest."""
+"""Limit for the usual time of a proposal, as a multiple of the fastest."""
 SMOOTHING: Final = 1 / 8
 BUSY_PER_S: Final = 1000
 BURST: Final = 50
@@ -23,17 +23,17 @@ BURST: Final = 50
 REQUEST_BYTES: Final = 8192
 """This much data counts as a further request."""
 PERIOD_S: Final = 30.0
-"""The fastest batch counts for this period and the next."""
+"""The fastest proposal counts for this period and the next."""
 
 Clock = Callable[[], float]
 
 
 class Window:
-    """The limit for one kind of batches.
+    """The limit for one kind of proposals.
 
     Args:
         least: the size on a busy node, and on a low-latency link.
-        cost_s: roughly the processor time that the members spend on one batch.
+        cost_s: roughly the processor time that the members spend on one proposal.
         clock: monotonic seconds. Without it, the size is always `least`.
     """
 
@@ -58,7 +58,7 @@ class Window:
         return self.link_size if self.is_widened else self._least
 
     def sent(self, count: int, size_bytes: int = 0) -> float:
-        """Record a batch of `count` requests. Returns the time, for `answered`."""
+        """Record a proposal of `count` requests. Returns the time, for `answered`."""
         now = self._clock()
         due_at = max(self._due_at, now) + (count + size_bytes / REQUEST_BYTES) / BUSY_PER_S
         self._due_at = min(due_at, now + 1.0)  # A flood is over after a second.

@@ -1,9 +1,9 @@
 """The writes that wait to be proposed. Connections take turns, so that a flood delays other clients only briefly.
 
     connection 1   ████ ████ ████ ──┐
-    connection 2   ██ ──────────────┼─► in turns, by size ─► as fast as `write_throttle` allows ─┬─► next batch
+    connection 2   ██ ──────────────┼─► in turns, by size ─► as fast as `write_throttle` allows ─┬─► next proposal
     the node's own commands, a small write of a quiet connection ────────────────────────┘
-    renewals ──────────────────────────────────────────────────────────────────────────────► batches of their own
+    renewals ──────────────────────────────────────────────────────────────────────────────► proposals of their own
 
 A write gets a *turn*: the turn of its connection's previous write, or the current turn, plus its size. The lowest turn
 is next, so each connection gets the same number of bytes, and its writes stay in order.
@@ -25,7 +25,7 @@ from typing import Any, Final
 from raftkv.errors import TOO_MANY_REQUESTS, ResourceExhausted
 from raftkv.node.requests.deadlines import Reply
 from raftkv.pb import rpc_pb2
-from raftkv.state.auth import NOBODY, Caller
+from raftkv.state.auth import ANONYMOUS, Caller
 
 QUEUE_BYTES_MAX: Final = 64 * 1024 * 1024
 """A request that does not fit into the queue fails with ResourceExhausted, unless the queue is empty."""
@@ -61,7 +61,7 @@ class Submission:
     """The commands, serialized as one or more occurrences of field 15 of a `CommandBatch` message."""
     count: int
     future: asyncio.Future[Sequence[Any]] | Reply
-    caller: Caller = NOBODY
+    caller: Caller = ANONYMOUS
     operations: int = 0
     """If the command is a txn, the number of its operations; for other commands 0 or 1."""
     connection: str = ""
@@ -69,7 +69,7 @@ class Submission:
     renewal: Renewal | None = None
     was_proposed: bool = False
     has_result: bool = False
-    """Whether its batch was applied, even after the caller had given up."""
+    """Whether its proposal was applied, even after the caller had given up."""
     parts: Sequence[Submission] = ()
     """The submissions by which `cost_scheduler` has replaced this one."""
     on_applied: Callable[[Sequence[Any], Sequence[float]], None] | None = None
@@ -165,7 +165,7 @@ class WriteQueue:
         heappush(self._turns, (connection.turn, self._arrivals, submission))
 
     def put_back(self, submissions: Sequence[Submission]) -> None:
-        """Return the submissions of a batch, which have already had their turn."""
+        """Return the submissions of a proposal, which have already had their turn."""
         self._line_of(submissions[0]).extendleft(reversed(submissions))
         self.bytes += sum(len(submission.commands) for submission in submissions)
 

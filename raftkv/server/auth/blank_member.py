@@ -99,7 +99,7 @@ class BlankMember:
                 self._has_found_users |= self.is_blank and self._users().is_on
                 self.is_blank = False
 
-    async def end_soon(self) -> None:
+    async def catch_up_in_background(self) -> None:
         """Catch up without a caller, so that this member can serve if it loses its quorum later."""
         while self.is_blank:
             with suppress(Unavailable):

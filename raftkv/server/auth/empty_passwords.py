@@ -41,24 +41,30 @@ class EmptyPasswords:
             search.result()
         hashes = {name: user.password for name, user in self._users().users.items() if user.password}
         if self._search is None:
-            self._is_empty = {kept: self._is_empty[kept] for kept in hashes.values() if kept in self._is_empty}
+            self._is_empty = {
+                stored_hash: self._is_empty[stored_hash]
+                for stored_hash in hashes.values()
+                if stored_hash in self._is_empty
+            }
             root_first = [hashes[name] for name in sorted(hashes, key=lambda name: name != "root")]
-            if unchecked := [kept for kept in root_first if kept not in self._is_empty]:
+            if unchecked := [stored_hash for stored_hash in root_first if stored_hash not in self._is_empty]:
                 self._search = asyncio.create_task(self._check(unchecked), name="raftkv-empty-passwords")
                 await asyncio.wait([self._search], timeout=FIRST_WAIT_S)
-        names = [name for name, kept in hashes.items() if self._is_empty.get(kept)]
+        names = [name for name, stored_hash in hashes.items() if self._is_empty.get(stored_hash)]
         return report_pb2.EmptyPasswords(
             users=sorted(names, key=lambda name: (name != "root", name))[:NAMES_MAX],
             count=len(names),
-            unchecked=sum(kept not in self._is_empty for kept in hashes.values()),
+            unchecked=sum(stored_hash not in self._is_empty for stored_hash in hashes.values()),
         )
 
     async def _check(self, hashes: list[str]) -> None:
         paced_from = time.monotonic() + FIRST_WAIT_S
         with suppress(ResourceExhausted):  # Logins go first. The next report continues the search.
-            for kept in hashes:
+            for stored_hash in hashes:
                 began = time.monotonic()
-                self._is_empty[kept] = await self._work.run(kept, partial(passwords.is_right, "", kept))
+                self._is_empty[stored_hash] = await self._work.run(
+                    stored_hash, partial(passwords.is_right, "", stored_hash)
+                )
                 if began > paced_from:
                     await asyncio.sleep(PAUSE_FACTOR * (time.monotonic() - began))
 

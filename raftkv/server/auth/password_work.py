@@ -49,10 +49,10 @@ class PasswordWork:
         salt = secrets.token_bytes(passwords.SALT_BYTES)
         return await self.run(salt, partial(passwords.hashed, password, salt=salt))
 
-    async def is_right(self, user: str, password: str, kept: str) -> bool:
+    async def is_right(self, user: str, password: str, stored_hash: str) -> bool:
         """Check a password against the user's stored hash. Raises ResourceExhausted if too many passwords wait."""
         self._check_room()
-        digest = hmac.digest(self._secret, repr((user, kept, password)).encode(), "sha256")
+        digest = hmac.digest(self._secret, repr((user, stored_hash, password)).encode(), "sha256")
         if self._remembered.get(user) == digest:
             self._remembered.move_to_end(user)
             if user in self._last_checks:
@@ -60,7 +60,7 @@ class PasswordWork:
             return True
         check = self._in_flight.get(digest)
         if check is None:
-            check = self._last_checks[user] = self._begin(digest, partial(passwords.is_right, password, kept))
+            check = self._last_checks[user] = self._begin(digest, partial(passwords.is_right, password, stored_hash))
             check.add_done_callback(partial(self._checked, user, digest))
         return await asyncio.shield(check)
 

@@ -48,7 +48,7 @@ log = logging.getLogger("raftkv.server")
 
 HOUR_S = 3600.0
 BY_REVISION_S = 300.0
-LOOKS = 10
+SAMPLES_PER_INTERVAL = 10
 """Number of times that a node records the store's revision between two compactions."""
 CHANGE_S = 5.0
 """Timeout of a command that the node proposes by itself."""
@@ -82,7 +82,7 @@ class Periodic:
         assert retention_s > 0, f"retention of {retention_s} s"
         self._retention_s = retention_s
         self._interval_s = min(retention_s, HOUR_S)
-        self.poll_interval_s = self._interval_s / LOOKS
+        self.poll_interval_s = self._interval_s / SAMPLES_PER_INTERVAL
         self._seen: deque[tuple[float, int]] = deque()
         """Past revisions with the times at which they were seen: those within the retention, and up to two older ones.
         """

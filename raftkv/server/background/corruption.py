@@ -103,7 +103,7 @@ def outvoted(alarms: Alarms, membership: Membership, *, by: Collection[NodeId] |
     return found if found and membership.voters and has_quorum(membership, others) else set()
 
 
-def binding(alarms: Alarms, node: Node) -> Alarms:
+def alarms_to_obey(alarms: Alarms, node: Node) -> Alarms:
     """Return the alarms that this node obeys: all except the CORRUPT alarms of other members that are outvoted."""
     if not alarms:
         return alarms

@@ -36,7 +36,7 @@ def settings_in(config: ServerConfig) -> ClusterSettings:
     return ClusterSettings(voters=config.voters, replace_after_ms=None if after_s is None else round(after_s * 1000))
 
 
-async def set_first(node: Node, profiles: Profiles, config: ServerConfig) -> None:
+async def store_initial_settings(node: Node, profiles: Profiles, config: ServerConfig) -> None:
     """Store the settings that the cluster does not have yet."""
     wanted = settings_in(config)
     if not wanted.ListFields():

@@ -21,7 +21,7 @@ from raftkv.node import Node
 from raftkv.node.health.watchdogs import DiskSpace, free_bytes
 from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine import StateMachine
-from raftkv.state.mvcc.cache_renewal import Need
+from raftkv.state.mvcc.cache_renewal import RenewalReason
 from raftkv.state.mvcc.environment import CopyAbortedError
 from raftkv.state.mvcc.start_cache import CACHE_FILE, DRAFT_FILE, discard
 
@@ -77,7 +77,9 @@ class RenewalPace:
         is_burst = records_written - self._written[0][1] >= BURST_RECORDS
         self._burst_since = min(self._burst_since, now_s) if is_burst else math.inf
 
-    def may_begin(self, need: Need | None, *, rank: int, member_count: int, now_s: float, wall_s: float) -> bool:
+    def may_begin(
+        self, need: RenewalReason | None, *, rank: int, member_count: int, now_s: float, wall_s: float
+    ) -> bool:
         """Call this at each poll, after `note_writes`. `rank` is the number of members with a lower ID."""
         if need is None:
             self._needed_since = self._missing_since = math.inf
@@ -86,7 +88,7 @@ class RenewalPace:
         if self._burst_since <= now_s < self._burst_since + BURST_S_MAX:
             self._missing_since = math.inf  # The burst ends on all members at once.
             return False
-        if need is Need.MISSING:
+        if need is RenewalReason.MISSING:
             self._missing_since = min(self._missing_since, now_s)
         if now_s < self._paused_until:
             return False

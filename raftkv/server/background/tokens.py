@@ -15,12 +15,14 @@ from raftkv.state.auth import THE_NODE
 log = logging.getLogger("raftkv.server")
 
 POLL_INTERVAL_S: Final = 1.0
-TELL_S: Final = 5.0
+SUBMIT_TIMEOUT_S: Final = 5.0
 DIGESTS_MAX: Final = 10_000
 """Maximum number of login tokens that a node reports as used in one log entry."""
 
 
-async def tell_of_tokens(node: Node, take_used: Callable[[], list[bytes]], *, every_ms: Callable[[], float]) -> None:
+async def report_used_tokens(
+    node: Node, take_used: Callable[[], list[bytes]], *, every_ms: Callable[[], float]
+) -> None:
     """Regularly report the login tokens that clients have used at this node, until the task is cancelled.
 
     Args:
@@ -41,7 +43,7 @@ async def tell_of_tokens(node: Node, take_used: Callable[[], list[bytes]], *, ev
             command = store_pb2.Command(tokens_used=store_pb2.TokensUsed(digests=told))
             commands = store_pb2.BatchRequest(commands=(command,)).SerializeToString()
             try:
-                await node.submit(commands, 1, caller=THE_NODE, timeout_s=TELL_S)
+                await node.submit(commands, 1, caller=THE_NODE, timeout_s=SUBMIT_TIMEOUT_S)
             except RequestError as error:
                 log.debug("the use of %d tokens is reported later: %s", len(told), error)
             else:

@@ -68,23 +68,23 @@ class Slot:
 
     def __init__(
         self,
-        places: asyncio.Semaphore,
+        free_slots: asyncio.Semaphore,
         scan_steps: asyncio.Semaphore,
         memory: MemoryBudget,
         timeout_s: float,
     ) -> None:
-        self._slots = places
+        self._slots = free_slots
         self._scan_steps = scan_steps
         self._memory = memory
         self._now = asyncio.get_running_loop().time
         self._deadline = self._now() + timeout_s
-        self._has_come = False
+        self._is_acquired = False
 
     def __enter__(self) -> Slot:
         return self
 
     def __exit__(self, *_: object) -> None:
-        if self._has_come:
+        if self._is_acquired:
             self._slots.release()
 
     @property
@@ -98,12 +98,12 @@ class Slot:
         Raises:
             ResourceExhausted: the operation could not start in time.
         """
-        if self._has_come:
+        if self._is_acquired:
             return
         try:
             async with asyncio.timeout(self.left_s / 2):
                 await self._slots.acquire()
-                self._has_come = True
+                self._is_acquired = True
                 while self._memory.used[Use.RESPONSES] > UNREAD_BYTES_MAX:  # noqa: ASYNC110 - the readers of responses do not notify this object
                     await asyncio.sleep(POLL_INTERVAL_S)
         except TimeoutError:

@@ -77,7 +77,7 @@ class RangeReading:
         """Number of bytes that were read so far."""
         self._sorted_bytes = 0
         self._rest: Iterator[bytes] | None = None
-        self._unweighed = None if isinstance(request, Txn) else request
+        self._unmeasured_request = None if isinstance(request, Txn) else request
         """The request, until `_wait_until_it_fits` has looked up the size of its response."""
         if room is not None and room.is_spent:
             raise ResourceExhausted(BATCH_ANSWERS_TOO_LARGE)
@@ -143,8 +143,8 @@ class RangeReading:
                     await node.read_local(self.read_on, timeout_s=slot.left_s, weight=READ_WEIGHT)
                 if reservation is not None:
                     await reservation.wait_to_add(self.held_bytes - held_bytes, slot.left_s / 2, may_exceed=True)
-                    if self._unweighed is not None and self.is_long and reservation.is_huge:
-                        request, self._unweighed = self._unweighed, None
+                    if self._unmeasured_request is not None and self.is_long and reservation.is_huge:
+                        request, self._unmeasured_request = self._unmeasured_request, None
                         await self._wait_until_it_fits(request, node, slot, reservation)
         except BaseException:
             self._parts = []

@@ -20,7 +20,7 @@ from typing import Any
 from raftkv.errors import Code, RequestError, as_result
 from raftkv.net.listeners.call import Response
 from raftkv.net.listeners.rpc import MethodCounts, PendingCall, failed_to_answer
-from raftkv.net.listeners.served import Served
+from raftkv.net.listeners.served import ServedStream
 from raftkv.node import Node
 from raftkv.node.requests.reads import Read
 from raftkv.pb import rpc_pb2
@@ -83,8 +83,8 @@ class ReadCalls:
         now, is_local, range_count = self.loop.time(), type(request) is LocalKey, 0
         if type(request) is ReadRequest:
             request, is_local, range_count = request
-            # A call is `Served` if it is a gRPC stream, and not a request of the JSON gateway.
-            if range_count and not isinstance(call, Served):
+            # A call is `ServedStream` if it is a gRPC stream, and not a request of the JSON gateway.
+            if range_count and not isinstance(call, ServedStream):
                 return False  # A call in JSON has a task already, which ends a long read if the client leaves.
             self.range_count += range_count
         self.counts.started += 1
@@ -109,7 +109,7 @@ class ReadCalls:
 
     def continue_alone(self, request: Any, call: PendingCall, context: Context, began: float) -> None:
         """Answer a long request in a task. The call owns it, and cancels it if the client leaves."""
-        assert isinstance(call, Served), f"{call} cannot own a task"
+        assert isinstance(call, ServedStream), f"{call} cannot own a task"
 
         def count_cancelled(task: asyncio.Task[None]) -> None:
             if task.cancelled():
@@ -237,7 +237,7 @@ class _SharedRead:
             elif answer != LONG and method.memory.has_room(Use.READS, size + len(answer)):
                 size += len(answer)
                 short.append(answer + end if len(answer) < LARGE_BYTES else [answer, end])
-            elif isinstance(self._calls[place], Served):
+            elif isinstance(self._calls[place], ServedStream):
                 context = Context(caller, self._began + self._timeout_s - method.loop.time())
                 request = _as_message(self._requests.pop(place))
                 method.continue_alone(request, self._calls.pop(place), context, self._began)

@@ -25,7 +25,7 @@ from google.protobuf.message import DecodeError, Message
 
 from raftkv.errors import InvalidArgument
 from raftkv.net.listeners.rpc import PendingCall
-from raftkv.net.listeners.served import Served
+from raftkv.net.listeners.served import ServedStream
 from raftkv.node import Node
 from raftkv.node.requests.cost_scheduler import ReadSets
 from raftkv.node.requests.deadlines import Reply
@@ -257,7 +257,7 @@ def _read_sets_of(
 ) -> ReadSets:
     def has_left(position: int) -> bool:
         call = calls[position]
-        return isinstance(call, Served) and call.is_over
+        return isinstance(call, ServedStream) and call.is_over
 
     return (
         ReadSets(found, lambda position: calls[position].connection_name, has_left, answer_one)

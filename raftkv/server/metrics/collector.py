@@ -30,7 +30,7 @@ from raftkv.server.own_reads import OwnReads
 from raftkv.version import ETCD_API_VERSION
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
-SETTLE_S = 0.2
+APPLY_WAIT_S = 0.2
 """Time limit for reading the state machine, so that a scrape still gets metrics while the state machine hangs."""
 ROUND_TRIP_BOUNDS_S = tuple(0.0001 * 2**power for power in range(16))
 NOT_ON_THE_CLIENTS_PORT = frozenset({"raftkv.peer.Peer"})
@@ -70,7 +70,7 @@ class Metrics:
         """Return the current metrics and their content type, the text format of Prometheus."""
         # Apply committed log entries whose application was delayed because no client waits for them.
         with suppress(RequestError):
-            await self._node.read_local(lambda _: None, timeout_s=SETTLE_S)
+            await self._node.read_local(lambda _: None, timeout_s=APPLY_WAIT_S)
         self._collector.key_count, _ = await asyncio.gather(self._keys.poll(), self._application.poll())
         self._own.drill = await self._drill.poll()
         self._own.certificates = await self._certificates.poll()

@@ -129,8 +129,8 @@ class Application:
                 piece, start = select_slice(
                     store, start or b"", None if end == WHOLE_END else end, revision, SLICE_KEYS
                 )
-                is_near = text in _folded(b"\0".join(piece.keys))
-                yield [key for key in piece.keys if text in _folded(key[earliest:])] if is_near else []
+                has_match = text in _folded(b"\0".join(piece.keys))
+                yield [key for key in piece.keys if text in _folded(key[earliest:])] if has_match else []
                 if start is None:
                     return
             searched.append((start or b"").removesuffix(b"\0"))

@@ -10,7 +10,7 @@ from raftkv.net.listeners.call import Response
 from raftkv.net.listeners.exchange import Exchange
 from raftkv.server.site_guard import login_certificate
 
-NOT_LET_IN: Final = frozenset({Code.UNAUTHENTICATED, Code.PERMISSION_DENIED, Code.INVALID_ARGUMENT})
+LOGIN_ERROR_CODES: Final = frozenset({Code.UNAUTHENTICATED, Code.PERMISSION_DENIED, Code.INVALID_ARGUMENT})
 """Codes after which the page asks for a login. etcd returns INVALID_ARGUMENT if the user name is missing."""
 
 

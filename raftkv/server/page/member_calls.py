@@ -8,14 +8,14 @@ from typing import Any
 from google.protobuf.message import Message
 
 from raftkv.errors import PeerError, RequestError
-from raftkv.net.hindrance import Hindered
+from raftkv.net.hindrance import ErrorWithKind
 from raftkv.pb.services import method_at
 from raftkv.raft.types import NodeId
 from raftkv.server import Sources
 from raftkv.transport.peer_calls import call_method
 
 
-class NoAnswer(Hindered):
+class NoAnswer(ErrorWithKind):
     """A member has not answered, for the reason in the text. `because` adds the kind of network failure
     (`raftkv.net.hindrance`).
     """

@@ -39,11 +39,11 @@ RECORD_BYTES: Final = 48 * 1024
 """Bytes to read from the end of each flight record, enough for a few hundred events. Explaining a hundred events takes
 up to 0.1 s.
 """
-STORIES_MAX: Final = 12
+EXPLANATIONS_MAX: Final = 12
 NOTHING: Final = b'{"failovers":[],"absences":[],"exchanges":[]}'
 
 
-class Stories:
+class FailoverExplanations:
     """Explains the latest failovers from the members' flight records, which are read again only after new events.
 
     If a member stops answering, the last record read from it is kept, because it helps to explain the failure.
@@ -89,9 +89,11 @@ def _tell(records: list[Record], current: list[Record]) -> bytes:
     if len(current) < len(records) and all(one.leader for one in found):
         found += [one for one in failovers(merge(current)) if not one.leader]
     told = {
-        "failovers": [failover_as_json(one) | {"events": _events(one)} for one in found[-STORIES_MAX:]],
-        "absences": [absence_as_json(one) for one in absences(timeline, found)[-STORIES_MAX:]],
-        "exchanges": [exchange_as_json(one) for one in timeline.events if one.kind in narration.REPAIRS][-STORIES_MAX:],
+        "failovers": [failover_as_json(one) | {"events": _events(one)} for one in found[-EXPLANATIONS_MAX:]],
+        "absences": [absence_as_json(one) for one in absences(timeline, found)[-EXPLANATIONS_MAX:]],
+        "exchanges": [exchange_as_json(one) for one in timeline.events if one.kind in narration.REPAIRS][
+            -EXPLANATIONS_MAX:
+        ],
     }
     return json.dumps(told, separators=(",", ":")).encode()
 
@@ -122,7 +124,7 @@ class Observer:
     def __init__(self, sources: Sources) -> None:
         self._sources = sources
         self._members = Members(sources)
-        self._stories = Stories(self._members)
+        self._stories = FailoverExplanations(self._members)
         self._view: View | None = None
         self._collecting: asyncio.Task[View] | None = None
 

@@ -70,7 +70,7 @@ class IdleWorkers:
         self._watches = watches
         self._timeout_s = timeout_s
         self._count = 0
-        self._rooms: dict[tuple[Caller, bytes], _Room] = {}
+        self._waiters_by_queue: dict[tuple[Caller, bytes], _QueueWaiters] = {}
         """Callers cannot share these objects, because their permissions can differ."""
 
     def methods(self) -> dict[str, Serve]:
@@ -91,28 +91,34 @@ class IdleWorkers:
         if self._count >= WAITERS_MAX:
             raise ResourceExhausted(TOO_MANY_WAITERS.format(count=WAITERS_MAX))
         name = (context.caller, request.prefix)
-        if name not in self._rooms:
-            look = partial(_poll, self._node, request.prefix, context.caller, timeout_s=self._timeout_s, is_local=True)
-            watch = partial(InnerWatch, self._watches, context, can_move=True)
-            self._rooms[name] = _Room(request.prefix, look, watch, partial(self._rooms.pop, name))
+        if name not in self._waiters_by_queue:
+            poll_jobs = partial(
+                _poll, self._node, request.prefix, context.caller, timeout_s=self._timeout_s, is_local=True
+            )
+            watch = partial(InnerWatch, self._watches, context, ends_if_not_serving=True)
+            self._waiters_by_queue[name] = _QueueWaiters(
+                request.prefix, poll_jobs, watch, partial(self._waiters_by_queue.pop, name)
+            )
         self._count += 1
         try:
-            return await self._rooms[name].wait(request, min(request.wait_ms / 1000, context.timeout_s, WAIT_MAX_S))
+            return await self._waiters_by_queue[name].wait(
+                request, min(request.wait_ms / 1000, context.timeout_s, WAIT_MAX_S)
+            )
         finally:
             self._count -= 1
 
 
-class _Room:
+class _QueueWaiters:
     """The waiters of one queue, who share a watch. `on_end` is called when this object takes no more of them."""
 
     def __init__(
         self,
         prefix: bytes,
-        look: Callable[[], Awaitable[store_pb2.WaitForJobsResponse]],
+        poll_jobs: Callable[[], Awaitable[store_pb2.WaitForJobsResponse]],
         watch: Callable[..., InnerWatch],
         on_end: Callable[[], object],
     ) -> None:
-        self._poll = look
+        self._poll = poll_jobs
         self._watch = watch
         self._prefix = prefix
         self._on_end = on_end

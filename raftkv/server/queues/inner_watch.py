@@ -24,9 +24,9 @@ class InnerWatch:
         service: WatchService,
         context: Context,
         *watches: rpc_pb2.WatchCreateRequest,
-        can_move: bool = False,
+        ends_if_not_serving: bool = False,
     ) -> None:
-        self.metadata: Final = (("hasleader", "true"), (RESUMES_HEADER, "true")) if can_move else ()
+        self.metadata: Final = (("hasleader", "true"), (RESUMES_HEADER, "true")) if ends_if_not_serving else ()
         """If its callers can repeat their calls at another member, the watch ends as soon as this one cannot serve."""
         self._service = service
         self._context = context

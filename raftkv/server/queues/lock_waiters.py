@@ -81,7 +81,7 @@ class LockWaiters:
         if view is None or view.has_ended:
             _, prefix, slots = name
             context = context.with_timeout(math.inf)
-            watch = partial(InnerWatch, self._watches, context, can_move=True)
+            watch = partial(InnerWatch, self._watches, context, ends_if_not_serving=True)
             read = partial(self._queues.contenders, prefix, context, slots == READERS)
             view = self._views[name] = QueueView(prefix, read, watch, slots)
         elif view in self._closing:

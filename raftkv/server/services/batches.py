@@ -39,7 +39,7 @@ from raftkv.errors import (
 from raftkv.net.listeners.rpc import parsed
 from raftkv.node import Node
 from raftkv.node.requests.deadlines import Reply
-from raftkv.node.requests.proposals import BATCH_COMMANDS_MAX
+from raftkv.node.requests.proposals import PROPOSAL_COMMANDS_MAX
 from raftkv.node.requests.reads import Read
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.encode_responses import answer_head, put_answers
@@ -62,7 +62,7 @@ from raftkv.state.mvcc.responses import LARGE_BYTES, LargeResponse
 from raftkv.state.mvcc.work_limit import WorkLimit
 from raftkv.system.memory_budget import SMALL_BYTES, Reservation, Use
 
-TOO_MANY_COMMANDS = f"raftkv: too many commands in one batch: more than {BATCH_COMMANDS_MAX}"
+TOO_MANY_COMMANDS = f"raftkv: too many commands in one batch: more than {PROPOSAL_COMMANDS_MAX}"
 UNCOUNTED_BYTES = 1280 << 10
 FIELDS_MAX = 1 << 16
 """A larger batch is counted before it is parsed, because a comparison of two bytes takes eighty. raftkv's client sends
@@ -177,7 +177,7 @@ class StoreService:
         """Process the operations of a batch independently. Returns the pieces of the serialized BatchResponse.
 
         Raises:
-            InvalidArgument: the batch has more than BATCH_COMMANDS_MAX commands, and none was applied. A batch becomes
+            InvalidArgument: the batch has more than PROPOSAL_COMMANDS_MAX commands, and none was applied. A batch becomes
                 one log entry, and applying a larger entry would block every node for too long.
             Unavailable: this node stops or has no leader, and nothing was applied.
         """
@@ -397,17 +397,17 @@ def _parse(raw: bytes, checks: WriteChecks) -> store_pb2.BatchRequest:
 def _not_too_many(raw: bytes) -> store_pb2.BatchRequest:
     """Parse a batch, and check its number of commands. The size limit is not enough, as a command can be two bytes."""
     request = store_pb2.BatchRequest.FromString(raw)
-    if len(request.commands) > BATCH_COMMANDS_MAX:
+    if len(request.commands) > PROPOSAL_COMMANDS_MAX:
         raise InvalidArgument(TOO_MANY_COMMANDS)
     return request
 
 
 def _parts(writes: _Writes) -> list[_Writes]:
-    """Divide the writes of a batch into parts that take about as long as BATCH_COMMANDS_MAX plain puts."""
+    """Divide the writes of a batch into parts that take about as long as PROPOSAL_COMMANDS_MAX plain puts."""
     parts: list[_Writes] = [{}]
     total = 0
     for position, write in writes.items():
-        if total and total + write.weight > BATCH_COMMANDS_MAX:
+        if total and total + write.weight > PROPOSAL_COMMANDS_MAX:
             parts.append({})
             total = 0
         parts[-1][position] = write

@@ -55,10 +55,12 @@ class ElectionService:
     async def campaign(self, request: election_pb2.CampaignRequest, context: Context) -> election_pb2.CampaignResponse:
         """Respond when the candidate is the leader. A second call of the same candidate changes its value."""
         try:
-            place, header = await self._queues.take(request.name, request.lease, request.value, context)
+            queue_entry, header = await self._queues.take(request.name, request.lease, request.value, context)
         except RequestError as error:
             raise as_unknown(error) from None
-        leader = election_pb2.LeaderKey(name=request.name, key=place.key, rev=place.revision, lease=place.lease)
+        leader = election_pb2.LeaderKey(
+            name=request.name, key=queue_entry.key, rev=queue_entry.revision, lease=queue_entry.lease
+        )
         return election_pb2.CampaignResponse(header=header, leader=leader)
 
     async def proclaim(self, request: election_pb2.ProclaimRequest, context: Context) -> election_pb2.ProclaimResponse:

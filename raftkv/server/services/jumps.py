@@ -15,7 +15,7 @@ from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.responses import submit_command
 from raftkv.state.lease.clock import wall_clock_ms
-from raftkv.state.machine.jumps import WRONG_CLOCK, Fencing, revision_by_clock
+from raftkv.state.machine.jumps import WRONG_CLOCK, JumpOptions, revision_by_clock
 from raftkv.version import KNOWN_SOURCES
 
 RAISING_VERSION: Final = "raftkv: the cluster is about to raise its version"
@@ -46,8 +46,8 @@ class JumpService:
         # From the cluster version `KNOWN_SOURCES` on, a jump records the ID of the source.
         if self._versions.is_undecided(KNOWN_SOURCES):
             raise Unavailable(RAISING_VERSION, outcome=Outcome.NOT_APPLIED)
-        # `Fencing` has the options of a jump. By default, a jump also ends all leases.
-        jump = Fencing(keeps_leases=True).jump(revision_min=request.revision_min)
+        # `JumpOptions` has the options of a jump. By default, a jump also ends all leases.
+        jump = JumpOptions(keeps_leases=True).jump(revision_min=request.revision_min)
         jump.source = request.source if self._versions.present >= KNOWN_SOURCES else 0
         jump.revision_by_clock = revision_by_clock(wall_clock_ms())
         if not jump.revision_by_clock:

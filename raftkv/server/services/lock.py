@@ -27,10 +27,10 @@ class LockService:
     async def lock(self, request: lock_pb2.LockRequest, context: Context) -> lock_pb2.LockResponse:
         """Responds with the lock's key as soon as the client holds the lock."""
         try:
-            place, header = await self._queues.take(request.name, request.lease, None, context)
+            queue_entry, header = await self._queues.take(request.name, request.lease, None, context)
         except RequestError as error:
             raise as_unknown(error) from None
-        return lock_pb2.LockResponse(header=header, key=place.key)
+        return lock_pb2.LockResponse(header=header, key=queue_entry.key)
 
     async def unlock(self, request: lock_pb2.UnlockRequest, context: Context) -> lock_pb2.UnlockResponse:
         """Release the lock by deleting its key, if the key exists."""

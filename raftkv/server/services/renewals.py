@@ -30,7 +30,7 @@ from typing import Any, Final
 from raftkv.errors import RequestError, as_result
 from raftkv.net.timelines import add_branches
 from raftkv.node import Node
-from raftkv.node.health.waits import PATIENCE_S
+from raftkv.node.health.waits import TOLERATED_WAIT_S
 from raftkv.node.requests.write_queue import Renewal
 from raftkv.pb import rpc_pb2
 from raftkv.raft import RoleName
@@ -197,16 +197,16 @@ class Renewals:
         """
         node, raft = self._node, self._node.raft
         # The longest normal wait at this member; infinite if no other member would answer sooner.
-        patience_s = node.load.waits.patience_s
-        later_s = waited_s + POLL_INTERVAL_S if patience_s < math.inf else 0.0
+        tolerated_wait_s = node.load.waits.tolerated_wait_s
+        later_s = waited_s + POLL_INTERVAL_S if tolerated_wait_s < math.inf else 0.0
         awaits_leader = raft.leader == NO_NODE and raft.role is RoleName.FOLLOWER and not raft.is_cut_off
         leaderless_s = leaderless_s + POLL_INTERVAL_S if awaits_leader else 0.0
         self._timers[caller] = self._loop.call_later(
             POLL_INTERVAL_S, self._check_late, caller, began, later_s, leaderless_s
         )
         # A member that has had no leader since its start cannot know whether the others have one.
-        is_left_out = leaderless_s > LEFT_OUT_S if node.leader_changes else self._loop.time() - began > PATIENCE_S
-        if waited_s > patience_s or is_left_out:
+        is_left_out = leaderless_s > LEFT_OUT_S if node.leader_changes else self._loop.time() - began > TOLERATED_WAIT_S
+        if waited_s > tolerated_wait_s or is_left_out:
             self._on_late()
 
 

@@ -6,7 +6,7 @@
 
 Each member reports these limits in its *profile* (`raftkv.server.profiles`). The watchdog's limit is
 `--watchdog-disk-free`. Space is freed by compacting the history, by evicting cache entries, and by *packing*: merging
-half-empty pages of the database, with more or less `Effort` (`raftkv.state.mvcc.compaction.packer`).
+half-empty pages of the database, with more or less `PackingLevel` (`raftkv.state.mvcc.compaction.packer`).
 
 A member with less than the quorum warns, but goes on storing every write for as long as it can.
 
@@ -28,7 +28,7 @@ from raftkv.raft import RoleName
 from raftkv.server.profiles import Profiles, profile_of
 from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine import StateMachine
-from raftkv.state.mvcc.compaction.packer import Effort
+from raftkv.state.mvcc.compaction.packer import PackingLevel
 from raftkv.system.memory_limit import index_bytes_max, memory_limit_bytes
 
 MEMORY_POLL_INTERVAL_S: Final = 10.0
@@ -153,13 +153,13 @@ class Capacity:
         effort = self._effort(own.room_bytes, limit_bytes, has_alarm=has_alarm)
         self._machine.upkeep.space_measured(has_spare=self.has_spare_space, effort=effort)
 
-    def _effort(self, room_bytes: float, limit_bytes: float, *, has_alarm: bool) -> Effort | None:
+    def _effort(self, room_bytes: float, limit_bytes: float, *, has_alarm: bool) -> PackingLevel | None:
         size_bytes = self._machine.bytes_in_use
         if room_bytes <= self._machine.bytes_at_commit < size_bytes + PACKING_BYTES:
             return None  # The disk is almost full, and the file has few free pages.
         if has_alarm or size_bytes > PACK_TIGHTLY_AT * limit_bytes:
-            return Effort.HIGH
-        return Effort.LOW if self.has_spare_space else Effort.MEDIUM
+            return PackingLevel.HIGH
+        return PackingLevel.LOW if self.has_spare_space else PackingLevel.MEDIUM
 
     def is_full(self) -> bool:
         """Return whether this member refuses new data even without an alarm. Only the leader does, because the database

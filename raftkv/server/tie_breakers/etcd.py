@@ -73,7 +73,7 @@ class EtcdKey:
         """Send a write whose condition is never true. etcd and raftkv check permissions and space before conditions."""
         self._call(paths.TXN, self._put_if(-1, PROBE))
 
-    def twin(self) -> EtcdKey:
+    def with_own_connection(self) -> EtcdKey:
         return EtcdKey(
             self._caller.endpoints,
             self._key.decode(),
@@ -82,7 +82,7 @@ class EtcdKey:
             login_file=self._login_file,
         )
 
-    def has_neighbour(self, prefix: str) -> bool:
+    def has_record_with_prefix(self, prefix: str) -> bool:
         first = self._key[: self._key.rfind(b"/") + 1] + prefix.encode()
         request = rpc_pb2.RangeRequest(key=first, range_end=prefix_end(first), limit=1, keys_only=True)
         return bool(self._call(paths.RANGE, request).kvs)

@@ -73,11 +73,11 @@ class RecordStore(Protocol):
         """Raise Unavailable if a write would fail. It neither changes nor creates the object."""
         ...
 
-    def twin(self) -> RecordStore:
+    def with_own_connection(self) -> RecordStore:
         """Return a store for the same object, with a separate connection. The caller closes it."""
         ...
 
-    def has_neighbour(self, prefix: str) -> bool:
+    def has_record_with_prefix(self, prefix: str) -> bool:
         """Return whether the name of any record here begins with `prefix`. Raises Unavailable if listing fails."""
         ...
 
@@ -102,8 +102,8 @@ class DoubtfulRecordStore(RecordStore, Protocol):
 class _Worker:
     """The thread that uses a store, and closes it in the end."""
 
-    def __init__(self, place: RecordStore) -> None:
-        self.place = place
+    def __init__(self, record_store: RecordStore) -> None:
+        self.record_store = record_store
         self._jobs: SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = SimpleQueue()
         self._thread = threading.Thread(target=self._work, name="raftkv-tie-breaker", daemon=True)
         self._thread.start()
@@ -123,7 +123,7 @@ class _Worker:
             if done.set_running_or_notify_cancel():
                 fill(done, job)
         with suppress(OSError):
-            self.place.close()
+            self.record_store.close()
 
 
 class Record:
@@ -133,15 +133,15 @@ class Record:
     never has to wait. They run one at a time: even a cancelled request must end before the next one begins.
     """
 
-    def __init__(self, place: RecordStore, *, cluster_id: int, record_id: int) -> None:
-        self._place = place
+    def __init__(self, record_store: RecordStore, *, cluster_id: int, record_id: int) -> None:
+        self._record_store = record_store
         self._ids = {"cluster": f"{cluster_id:x}", "id": f"{record_id:x}"}
         self._known: tuple[TieBreakerRecord, str] | None = None
         """The last known content of the record and its version, so that a compare-and-swap needs only one request."""
         self.is_cut_off: Callable[[], bool] = lambda: False
         """Whether a failover test (`raftkv drill`) keeps this node from taking over."""
-        self._worker = _Worker(place)
-        self._prober = _Worker(place.twin())
+        self._worker = _Worker(record_store)
+        self._prober = _Worker(record_store.with_own_connection())
         """A probe can hang, and a refusal closes its connection. Neither may delay a takeover."""
 
     async def read(self) -> TieBreakerRecord:
@@ -153,21 +153,21 @@ class Record:
         return await self._worker.run(lambda: self._swap(expected, new))
 
     async def check_writable(self) -> None:
-        await self._prober.run(self._prober.place.check_writable)
+        await self._prober.run(self._prober.record_store.check_writable)
 
     async def create(self, first: TieBreakerRecord) -> None:
         await self._worker.run(lambda: self._create(first))
 
     async def has_cluster(self) -> bool:
         """Return whether the cluster has a record here, with any random ID. Raises Unavailable if listing fails."""
-        return await self._worker.run(lambda: self._place.has_neighbour(f"{self._ids['cluster']}-"))
+        return await self._worker.run(lambda: self._record_store.has_record_with_prefix(f"{self._ids['cluster']}-"))
 
     async def close(self) -> None:
         await asyncio.gather(self._worker.close(), self._prober.close())
 
     def _read(self) -> TieBreakerRecord:
         self._known = None
-        stored = self._place.read()
+        stored = self._record_store.read()
         if stored is None:
             raise Unavailable("the record does not exist", outcome=Outcome.NOT_APPLIED)
         record = self._decode(stored.data)
@@ -184,7 +184,7 @@ class Record:
             if found != expected:
                 return False
             self._known = None
-            written = self._place.write(self._encode(new), version)
+            written = self._record_store.write(self._encode(new), version)
             if written is not None:
                 self._known = (new, written)
                 return True
@@ -195,19 +195,19 @@ class Record:
     def _create(self, first: TieBreakerRecord) -> None:
         """Create the record, and check its storage: some servers ignore conditions that they do not support."""
         # The first version is a draft, which differs from the final record only in trailing spaces.
-        place, data = self._place, self._encode(first)
+        record_store, data = self._record_store, self._encode(first)
         try:
-            draft = place.write(data + b" ", None)
+            draft = record_store.write(data + b" ", None)
             if draft is not None:
-                if isinstance(place, DoubtfulRecordStore):
-                    draft = _race(place, data, time.monotonic() + RACES_S)
-                self._known = (first, _replace_draft(place, data, draft))
+                if isinstance(record_store, DoubtfulRecordStore):
+                    draft = _race(record_store, data, time.monotonic() + RACES_S)
+                self._known = (first, _replace_draft(record_store, data, draft))
                 return
         except Unavailable:
             # Members need no permission to delete, so the deletion may fail.
-            if isinstance(place, DoubtfulRecordStore):
+            if isinstance(record_store, DoubtfulRecordStore):
                 with suppress(Unavailable):
-                    place.undo_creation()
+                    record_store.undo_creation()
             raise
         raise Unavailable("the record exists already", outcome=Outcome.NOT_APPLIED)
 
@@ -229,10 +229,10 @@ class Record:
         return record
 
 
-def _replace_draft(place: RecordStore, data: bytes, draft: str) -> str:
+def _replace_draft(record_store: RecordStore, data: bytes, draft: str) -> str:
     """Replace the version `draft`, and check that writes with outdated conditions fail. Returns the new version."""
-    version = place.write(data, draft)
-    if version is None or place.write(data, draft) is not None or place.write(data, None) is not None:
+    version = record_store.write(data, draft)
+    if version is None or record_store.write(data, draft) is not None or record_store.write(data, None) is not None:
         raise Unavailable(NO_COMPARE_AND_SET)
     return version
 
@@ -240,29 +240,29 @@ def _replace_draft(place: RecordStore, data: bytes, draft: str) -> str:
 class _Racer:
     """One of the two writers of a race, with its own connection and thread."""
 
-    def __init__(self, place: RecordStore) -> None:
-        self._place = place
+    def __init__(self, record_store: RecordStore) -> None:
+        self._record_store = record_store
         self._thread = ThreadPoolExecutor(1, "raftkv-tie-breaker-race")
 
     def read(self) -> Future[str]:
-        return self._thread.submit(_version_of, self._place)
+        return self._thread.submit(_version_of, self._record_store)
 
     def write(self, data: bytes, version: str) -> Future[bool]:
-        return self._thread.submit(_wins, self._place, data, version)
+        return self._thread.submit(_wins, self._record_store, data, version)
 
     def close(self) -> None:
         """Close the connection after the current request, without waiting for it."""
-        self._thread.submit(self._place.close)
+        self._thread.submit(self._record_store.close)
         self._thread.shutdown(wait=False)
 
 
-def _race(place: DoubtfulRecordStore, data: bytes, end: float) -> str:
+def _race(record_store: DoubtfulRecordStore, data: bytes, end: float) -> str:
     """Let two connections replace the same version at once, repeatedly until the monotonic time `end`. Some servers
     test the condition and store the object in separate steps, which only concurrent writes can reveal.
 
     Returns the last version as a read reports it, because other members get their versions from reads.
     """
-    first, second = place.rivals()
+    first, second = record_store.rivals()
     with closing(_Racer(first)) as one, closing(_Racer(second)) as other:
         for number in range(1, RACES_MAX + 1):
             # Reading also opens both connections, so that no handshake delays one of the writes.
@@ -276,19 +276,19 @@ def _race(place: DoubtfulRecordStore, data: bytes, end: float) -> str:
                 raise Unavailable(NOT_ATOMIC)
             if waiting or time.monotonic() >= end:
                 break
-    return _version_of(place)
+    return _version_of(record_store)
 
 
-def _version_of(place: RecordStore) -> str:
-    stored = place.read()
+def _version_of(record_store: RecordStore) -> str:
+    stored = record_store.read()
     if stored is None:
         raise Unavailable("the server does not return the record that it has just stored")
     return stored.version
 
 
-def _wins(place: RecordStore, data: bytes, version: str) -> bool:
+def _wins(record_store: RecordStore, data: bytes, version: str) -> bool:
     try:
-        return place.write(data, version) is not None
+        return record_store.write(data, version) is not None
     except Unavailable as error:
         if error.outcome is not Outcome.NOT_APPLIED:
             raise

@@ -84,7 +84,7 @@ class S3Object:
         if not is_accepted:
             raise self._refusal(response, Outcome.NOT_APPLIED)
 
-    def twin(self) -> S3Object:
+    def with_own_connection(self) -> S3Object:
         return S3Object(self._bucket, self._name)
 
     def rivals(self) -> tuple[S3Object, S3Object]:
@@ -95,7 +95,7 @@ class S3Object:
         if self._has_created and (response := self._call("delete_object", Key=self._name)).status >= 300:
             raise self._refusal(response, Outcome.UNKNOWN)
 
-    def has_neighbour(self, prefix: str) -> bool:
+    def has_record_with_prefix(self, prefix: str) -> bool:
         directory = self._name[: self._name.rfind("/") + 1]
         response = self._call("list_objects_v2", Prefix=directory + prefix, MaxKeys=1)
         if response.status != 200:

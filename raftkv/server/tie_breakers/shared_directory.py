@@ -71,10 +71,10 @@ class SharedDirectory:
         with _disk_errors(self._directory), synced_draft(self._draft(), PROBE):
             pass
 
-    def twin(self) -> SharedDirectory:
+    def with_own_connection(self) -> SharedDirectory:
         return self  # It has neither a connection nor any other state.
 
-    def has_neighbour(self, prefix: str) -> bool:
+    def has_record_with_prefix(self, prefix: str) -> bool:
         with _disk_errors(self._parent):
             return any(name.startswith(prefix) for name in os.listdir(self._parent))
 

@@ -10,7 +10,7 @@
 
 The module `authorization` has a table with the permissions that each kind of command needs. A check at import ensures that no
 kind is missing from it. `raftkv.state.machine` checks the caller's permissions when it applies a write, and when it
-executes a read. A request without a login has the caller `NOBODY`, who has no permissions while authentication is on.
+executes a read. A request without a login has the caller `ANONYMOUS`, who has no permissions while authentication is on.
 
     caller     the caller of a request                            changes    UserAdd, RoleGrantPermission, …: etcd's rules
     key_set    sets of keys, as ranges                            tokens     login tokens
@@ -21,7 +21,7 @@ Permissions depend only on replicated state, so they are the same on every membe
 defines the permissions that API methods need.
 """
 
-from raftkv.state.auth.caller import NOBODY, THE_NODE, Caller
+from raftkv.state.auth.caller import ANONYMOUS, THE_NODE, Caller
 from raftkv.state.auth.users import UserTable
 
-__all__ = ["NOBODY", "THE_NODE", "Caller", "UserTable"]
+__all__ = ["ANONYMOUS", "THE_NODE", "Caller", "UserTable"]

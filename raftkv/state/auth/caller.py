@@ -23,9 +23,9 @@ class Caller(NamedTuple):
     is_node: bool = False
 
 
-NOBODY: Final = Caller()
+ANONYMOUS: Final = Caller()
 """The caller of a request without a login."""
-STRANGER: Final = Caller("?", -1)
+INVALID_TOKEN_CALLER: Final = Caller("?", -1)
 """The caller of a request with an invalid token."""
 THE_NODE: Final = Caller(is_node=True)
 """The caller of a request that the member makes itself."""

@@ -31,7 +31,7 @@ NO_NEW_PASSWORD: Final = (
     "with a cost of 4 to 15"
 )
 
-NOBODYS: Final = f"scrypt${_COST}${_BLOCK}${_LANES}${b64encode(bytes(SALT_BYTES)).decode()}$"
+DUMMY_HASH: Final = f"scrypt${_COST}${_BLOCK}${_LANES}${b64encode(bytes(SALT_BYTES)).decode()}$"
 """A hash that no password matches. Logins of unknown users are checked against it, so that response times do not reveal
 which users exist.
 """

@@ -20,7 +20,7 @@ from google.protobuf.message import DecodeError
 from raftkv.errors import CorruptionError
 from raftkv.pb import store_pb2
 from raftkv.state.auth.caller import Caller
-from raftkv.state.replicated_limits import TOKENS_MAX, TOKENS_PER_USER_MAX, USES_TOLD_IN_A_TTL
+from raftkv.state.replicated_limits import TOKENS_MAX, TOKENS_PER_USER_MAX, USE_REPORTS_PER_TTL
 
 DIGEST_BYTES: Final = 16
 CLOCK_EVERY_MS: Final = 60_000
@@ -45,7 +45,7 @@ class Token:
         """Time at which the token expires, by the replicated clock. It includes a margin, because that clock might have
         been behind when `used_at_ms` was recorded.
         """
-        return self.used_at_ms + self.ttl_ms + self.ttl_ms // USES_TOLD_IN_A_TTL
+        return self.used_at_ms + self.ttl_ms + self.ttl_ms // USE_REPORTS_PER_TTL
 
     def encode(self) -> bytes:
         user, revision, _ = self.caller
@@ -179,7 +179,7 @@ class Tokens:
         return [(digest, self._tokens.get(digest)) for digest in changed]
 
     def _note_ttl(self, token: Token) -> None:
-        self.clock_every_ms = min(self.clock_every_ms, token.ttl_ms // USES_TOLD_IN_A_TTL)
+        self.clock_every_ms = min(self.clock_every_ms, token.ttl_ms // USE_REPORTS_PER_TTL)
 
     def _forget(self, digest: bytes) -> None:
         user = self._tokens.pop(digest).caller.user

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from raftkv.pb import rpc_pb2
-from raftkv.state.auth import NOBODY, Caller
+from raftkv.state.auth import ANONYMOUS, Caller
 from raftkv.state.mvcc.leases import Lease, Leases
 from raftkv.state.mvcc.lmdb_library import lmdb_errors
 from raftkv.state.mvcc.store import Store
@@ -27,7 +27,7 @@ class LeaseReads:
         self._check = check
 
     def time_to_live(
-        self, request: rpc_pb2.LeaseTimeToLiveRequest, caller: Caller = NOBODY
+        self, request: rpc_pb2.LeaseTimeToLiveRequest, caller: Caller = ANONYMOUS
     ) -> rpc_pb2.LeaseTimeToLiveResponse:
         """Return the remaining TTL of a lease in whole seconds; -1 if it does not exist."""
         with lmdb_errors("read"):
@@ -49,7 +49,7 @@ class LeaseReads:
                 countsStops=request.kind and leases.expiries.get(lease.id) is not None,
             )
 
-    def list(self, caller: Caller = NOBODY) -> rpc_pb2.LeaseLeasesResponse:
+    def list(self, caller: Caller = ANONYMOUS) -> rpc_pb2.LeaseLeasesResponse:
         """Return the IDs of all leases, in the order of their deadlines, and of their IDs for equal ones."""
         with lmdb_errors("read"):
             self._check(caller, lambda: list(self._store.leases.by_deadline()))

@@ -3,7 +3,7 @@
        committed entries                 reads (ReadIndex has already waited for their index)
               │                                        │
               ▼                                        ▼
-    apply ─► parse batch ─► seen before? ─► mvcc ──► one open LMDB write transaction ──► responses
+    apply ─► parse proposal ─► seen before? ─► mvcc ──► one open LMDB write transaction ──► responses
                        (origins, sessions)             │
                                                        │  commit, about once a second, together with counters, applied
                                                        ▼  index, member table, origins and sessions
@@ -30,7 +30,7 @@ set. Nodes with the same applied index have the same state, which they check wit
     rules          how entries of earlier cluster versions are applied
     restoring      a new cluster from a saved snapshot
     upkeep         schedules all deferred work         compaction_pace  how much compaction is due
-    short_reads    reads of single keys                plain_puts   batches that contain only puts
+    short_reads    reads of single keys                plain_puts   proposals that contain only puts
     compound       increments, and txns with a lease
     settings       settings that all members share     successors   new IDs of members that have lost their data
     promised_votes  IDs of learners that were requested as voters
@@ -45,7 +45,7 @@ whole state, and not only the changes since the previous snapshot.
 """
 
 from raftkv.state.machine.alarms import Alarm, Alarms
-from raftkv.state.machine.answers import Answer, AppliedBatch
+from raftkv.state.machine.answers import Answer, AppliedProposal
 from raftkv.state.machine.config import Bootstrap, StoreLimits
 from raftkv.state.machine.members import MemberTable
 from raftkv.state.machine.snapshot import PreparedSnapshot, Seal, read_seal, verify_snapshot
@@ -55,7 +55,7 @@ __all__ = [
     "Alarm",
     "Alarms",
     "Answer",
-    "AppliedBatch",
+    "AppliedProposal",
     "Bootstrap",
     "MemberTable",
     "Postponed",

@@ -73,7 +73,10 @@ def changed(
     at = next((one for one in alarms if (one.kind, one.member) == (request.alarm, request.memberID)), None)
     if request.action == rpc_pb2.AlarmRequest.ACTIVATE:
         if at is None:
-            if request.memberID not in members and _strangers(alarms, members) >= UNKNOWN_MEMBER_ALARMS_MAX:
+            if (
+                request.memberID not in members
+                and _non_member_alarm_count(alarms, members) >= UNKNOWN_MEMBER_ALARMS_MAX
+            ):
                 return alarms, ResourceExhausted(TOO_MANY_ALARMS)
             at = Alarm(request.alarm, request.memberID, change.by_itself)
             alarms = tuple(sorted((*alarms, at)))
@@ -83,7 +86,7 @@ def changed(
     return alarms, rpc_pb2.AlarmResponse()
 
 
-def _strangers(alarms: Alarms, members: Collection[NodeId]) -> int:
+def _non_member_alarm_count(alarms: Alarms, members: Collection[NodeId]) -> int:
     return sum(one.member not in members for one in alarms)
 
 

@@ -1,4 +1,4 @@
-"""Applies one command of a batch, and returns its response.
+"""Applies one command of a proposal, and returns its response.
 
 Besides etcd's requests, there are the commands of `compound` (counters and locks), `job_claims` (job queues), and
 `raftkv.state.lease.commands`.
@@ -51,8 +51,8 @@ nodes.
 
 
 @immutable
-class AppliedBatch:
-    """The responses to the commands of one batch, in the same order."""
+class AppliedProposal:
+    """The responses to the commands of one proposal, in the same order."""
 
     sequence: int
     answers: Sequence[Answer]

@@ -30,10 +30,10 @@ from raftkv.raft.types import Entry, EntryKind
 from raftkv.state.auth import Caller, UserTable
 from raftkv.state.auth.authorization import check_lease
 from raftkv.state.auth.changes import names_in
-from raftkv.state.machine.application import callers_of, parse_batch
+from raftkv.state.machine.application import callers_of, parse_proposal
 from raftkv.state.machine.origins import Origins
 from raftkv.state.machine.records import Records
-from raftkv.state.machine.skipping import blame
+from raftkv.state.machine.skipping import raise_entry_error
 from raftkv.state.machine.users import lease_is_in
 from raftkv.state.mvcc.leases import Lease
 from raftkv.state.mvcc.store import Store
@@ -67,7 +67,7 @@ class _Renewed(NamedTuple):
     entry_index: int
     clock_ms: int
     caller: Caller
-    batch_name: tuple[int, int, int]
+    proposal_name: tuple[int, int, int]
 
 
 class Backlog:
@@ -75,7 +75,7 @@ class Backlog:
 
     Args:
         applied_index: see `applied`. `add` continues with the next entry.
-        wanted: the proposer of the batches whose renewals are asked for, as (origin, incarnation); see `origins`.
+        wanted: the proposer of the proposals whose renewals are asked for, as (origin, incarnation); see `origins`.
     """
 
     def __init__(self, applied_index: int, wanted: tuple[int, int]) -> None:
@@ -92,8 +92,8 @@ class Backlog:
         self._renewals: dict[int, deque[_Renewed]] = {}
         self._renewed = _Marks[int]()
         self._origins = Origins()
-        self._batch_indexes: OrderedDict[int, int] = OrderedDict()
-        """The entry of each wanted batch, by its sequence number."""
+        self._proposal_indexes: OrderedDict[int, int] = OrderedDict()
+        """The entry of each wanted proposal, by its sequence number."""
 
     def add(self, entry: Entry) -> None:
         """Read the next committed entry. Raises EntryError."""
@@ -102,21 +102,21 @@ class Backlog:
         if entry.kind is not EntryKind.COMMANDS:
             return
         try:
-            self._add_batch(entry)
+            self._add_proposal(entry)
         except Exception as error:
-            blame(entry, error)
+            raise_entry_error(entry, error)
             raise
 
-    def _add_batch(self, entry: Entry) -> None:
-        batch = parse_batch(entry)
-        name = batch.origin, batch.incarnation, batch.sequence
-        if batch.origin and self._origins.accept(*name, batch.settled_below):
+    def _add_proposal(self, entry: Entry) -> None:
+        proposal = parse_proposal(entry)
+        name = proposal.origin, proposal.incarnation, proposal.sequence
+        if proposal.origin and self._origins.accept(*name, proposal.settled_below):
             if name[:2] == self._wanted:
-                self._batch_indexes[batch.sequence] = entry.index
-            if all(command.HasField("lease_renew") for command in batch.commands):
-                for command, caller in zip(batch.commands, callers_of(batch), strict=False):
+                self._proposal_indexes[proposal.sequence] = entry.index
+            if all(command.HasField("lease_renew") for command in proposal.commands):
+                for command, caller in zip(proposal.commands, callers_of(proposal), strict=False):
                     self._add_renewal(command.lease_renew.ID, _Renewed(entry.index, self._clock_ms, caller, name))
-        for command, caller in zip(batch.commands, callers_of(batch), strict=False):
+        for command, caller in zip(proposal.commands, callers_of(proposal), strict=False):
             self._add_command(command, caller, entry)
 
     def _add_command(self, command: store_pb2.Command, caller: Caller, entry: Entry) -> None:
@@ -172,21 +172,21 @@ class Backlog:
             marks.drop_through(index)
         for lease_id in self._renewed.drop_through(index):
             del self._renewals[lease_id]
-        while self._batch_indexes and next(iter(self._batch_indexes.values())) <= index:
-            self._batch_indexes.popitem(last=False)
+        while self._proposal_indexes and next(iter(self._proposal_indexes.values())) <= index:
+            self._proposal_indexes.popitem(last=False)
 
     def will_apply(self, records: Records, sequence: int) -> bool:
-        """Return whether a wanted batch is still to be applied, and will be neither outdated nor a repetition then.
+        """Return whether a wanted proposal is still to be applied, and will be neither outdated nor a repetition then.
 
         The result is False while a snapshot waits to be installed, because nothing tells what its entries have done.
         """
-        is_waiting = self._applied_index <= records.applied.index < self._batch_indexes.get(sequence, 0)
+        is_waiting = self._applied_index <= records.applied.index < self._proposal_indexes.get(sequence, 0)
         return is_waiting and not records.origins.rejects(*self._wanted, sequence)
 
     def response(
         self, store: Store, records: Records, caller: Caller, lease_id: int
     ) -> rpc_pb2.LeaseKeepAliveResponse | None:
-        """Return the response to a renewal in a batch that `will_apply`; None if it is uncertain, or an error."""
+        """Return the response to a renewal in a proposal that `will_apply`; None if it is uncertain, or an error."""
         if self._unknown_index or lease_id in self._ended:
             return None
         if not self._is_permitted(store, records.users, caller, lease_id):
@@ -204,10 +204,10 @@ class Backlog:
         if lease.ttl_s <= 0 or leases.expiries.get(lease.id) is not None or lasts_until_ms <= leases.clock_ms:
             return False
         is_permitted = cache(partial(self._is_permitted, store, records.users, lease_id=lease.id))
-        for index, clock_ms, caller, batch_name in self._renewals.get(lease.id, ()):
+        for index, clock_ms, caller, proposal_name in self._renewals.get(lease.id, ()):
             if not clock_ms < lasts_until_ms <= self._clock_ms:
                 break
-            if index > records.applied.index and not records.origins.rejects(*batch_name) and is_permitted(caller):
+            if index > records.applied.index and not records.origins.rejects(*proposal_name) and is_permitted(caller):
                 lasts_until_ms = max(lasts_until_ms, max(clock_ms, leases.clock_ms) + 1000 * lease.ttl_s + LEAD_MAX_MS)
         return lasts_until_ms > self._clock_ms
 

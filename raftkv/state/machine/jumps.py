@@ -42,7 +42,7 @@ WRONG_CLOCK: Final = "the new revision comes from the clock, which is wrong"
 
 
 @dataclass(frozen=True, kw_only=True)
-class Fencing:
+class JumpOptions:
     """The operator's options for a jump. The default protects all clients.
 
     Attributes:

@@ -1,9 +1,9 @@
-"""Deduplication of proposals: a batch that was proposed twice is applied once.
+"""Deduplication of proposals: one that was sent twice is applied once.
 
-A node proposes a batch again if the leader changed and the first proposal might be lost, so the log can contain it
-twice. Each batch has the ID of the proposing member (`origin`), a number that increases with each start of this member
+A node sends a proposal again if the leader changed and the first attempt might be lost, so the log can contain it
+twice. Each proposal has the ID of the proposing member (`origin`), a number that increases with each start of this member
 (`incarnation`), and a sequence number. It also has a floor (`settled_below`): the member will never again propose a
-batch with a lower sequence number. For each member, the state machine therefore stores only the floor and the applied
+proposal with a lower sequence number. For each member, the state machine therefore stores only the floor and the applied
 sequence numbers above it.
 
 These records are part of the replicated state and of snapshots, and are never deleted.
@@ -21,7 +21,7 @@ _HEAD = struct.Struct(">QQ")
 
 @dataclass(slots=True)
 class OriginRecord:
-    """The batches of one member that were applied since its latest start (`incarnation`): all with a sequence number
+    """The proposals of one member that were applied since its latest start (`incarnation`): all with a sequence number
     below `floor`, and those in `applied`.
 
     Invariant: `applied` contains no sequence number below `floor`.
@@ -46,19 +46,19 @@ class OriginRecord:
 
 
 class Origins:
-    """The deduplication records of all members that have proposed batches."""
+    """The deduplication records of all members that have made proposals."""
 
     def __init__(self, records: dict[int, OriginRecord] | None = None) -> None:
         self._records = {} if records is None else records
         self._changed: set[int] = set()
 
     def accept(self, origin: int, incarnation: int, sequence: int, settled_below: int) -> bool:
-        """Return whether a batch of commands was not applied before, and record it as applied."""
+        """Return whether a proposal of commands was not applied before, and record it as applied."""
         record = self._records.get(origin)
         if record is None or record.incarnation < incarnation:
             record = self._records[origin] = OriginRecord(incarnation)
         elif record.incarnation > incarnation:
-            # The proposer has restarted since it proposed this batch, so it no longer waits for the result.
+            # The proposer has restarted since it made this proposal, so it no longer waits for the result.
             return False
         self._changed.add(origin)
         applied = record.applied
@@ -71,14 +71,14 @@ class Origins:
             record.floor += 1
         else:
             applied.add(sequence)
-        while record.floor in applied:  # Raise the floor past all sequence numbers whose batches were applied.
+        while record.floor in applied:  # Raise the floor past all sequence numbers whose proposals were applied.
             applied.remove(record.floor)
             record.floor += 1
         return True
 
     def is_applied(self, origin: int, incarnation: int, sequence: int) -> bool:
-        """Return whether a batch was applied. The result is reliable only while the proposer still waits for the batch.
-        After that, the floor can pass a batch that was never applied.
+        """Return whether a proposal was applied. The result is reliable only while the proposer still waits for the proposal.
+        After that, the floor can pass a proposal that was never applied.
         """
         record = self._records.get(origin)
         if record is None or record.incarnation != incarnation:
@@ -86,7 +86,7 @@ class Origins:
         return sequence < record.floor or sequence in record.applied
 
     def rejects(self, origin: int, incarnation: int, sequence: int) -> bool:
-        """Return whether `accept` would reject a batch now, as outdated or as a repetition."""
+        """Return whether `accept` would reject a proposal now, as outdated or as a repetition."""
         record = self._records.get(origin)
         is_outdated = record is not None and record.incarnation > incarnation
         return is_outdated or self.is_applied(origin, incarnation, sequence)

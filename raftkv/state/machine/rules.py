@@ -41,9 +41,9 @@ class WorkLimitBefore11(WorkLimit):
         self.check_left()
         is_empty = True
         for piece in self._slices(store, compare.key, compare.range_end, revision):
-            for place, (key, packed) in enumerate(piece.found):
+            for position, (key, packed) in enumerate(piece.found):
                 if not is_match(packed):
-                    self._keys -= place + 1 + sum(one < key for one in piece.unseen)
+                    self._keys -= position + 1 + sum(one < key for one in piece.unseen)
                     self._check_compares()
                     return False
                 if self.is_break_due():

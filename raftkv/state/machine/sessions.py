@@ -145,7 +145,7 @@ class Session:
         With such an error, this request was not applied.
         """
         if (known := self.answers.get(command.sequence)) is not None:
-            return _decoded(known[1]) if known[0] == _check_of(command) else FailedPrecondition(SESSION_SHARED)
+            return _decoded(known[1]) if known[0] == _checksum_of(command) else FailedPrecondition(SESSION_SHARED)
         if command.sequence < self.settled_below:
             return FailedPrecondition(SESSION_SETTLED)
         return ResourceExhausted(SESSION_FULL)
@@ -155,7 +155,7 @@ class Session:
         kept = _encoded(command, answer)
         if isinstance(kept, bytes) and len(kept) > min(room, KEPT_ANSWER_BYTES_MAX):
             kept = _NOT_KEPT
-        self._keep(command.sequence, _check_of(command), kept)
+        self._keep(command.sequence, _checksum_of(command), kept)
 
     def _keep(self, sequence: int, check: int, answer: int | bytes) -> None:
         self.answers[sequence] = (check, answer)
@@ -277,7 +277,7 @@ class Sessions:
         self._changed.add(session_id)
         session.used_at_index = self.entry_index
         if session.used_at_ms != now_ms:
-            self._leave_place(session_id, session)
+            self._remove_from_by_use(session_id, session)
             session.used_at_ms = now_ms
             self._by_use.setdefault(now_ms, {})[session_id] = session
         return session
@@ -307,7 +307,7 @@ class Sessions:
 
     def keep_puts(self, puts: PlainPuts, revisions: range, now_ms: int) -> None:
         """Store the revisions of puts without options (`plain_puts`) in their sessions, which must exist."""
-        answers = list(zip(map(check_of_put, puts.keys, puts.values), revisions, strict=True))
+        answers = list(zip(map(checksum_of_put, puts.keys, puts.values), revisions, strict=True))
         for session_id, numbered in puts.sessions.items():
             session = self.used(session_id, now_ms)
             assert session is not None, f"puts of the unknown session {session_id}"
@@ -372,7 +372,7 @@ class Sessions:
 
     def _delete(self, session_id: int) -> None:
         session = self._sessions.pop(session_id)
-        self._leave_place(session_id, session)
+        self._remove_from_by_use(session_id, session)
         self._count -= 1
         self._add_sizes(session, -1)
         self._changed.add(session_id)
@@ -412,7 +412,7 @@ class Sessions:
                 self._expired.pop()
         return removed
 
-    def _leave_place(self, session_id: int, session: Session) -> None:
+    def _remove_from_by_use(self, session_id: int, session: Session) -> None:
         sessions = self._by_use[session.used_at_ms]
         del sessions[session_id]
         if sessions:
@@ -468,17 +468,17 @@ def _shrunk(items: dict[int, T]) -> dict[int, T]:
     return dict(items) if items.__sizeof__() > SPARSE_BYTES * (len(items) + 2) else items
 
 
-def check_of_put(key: bytes, value: bytes) -> int:
-    """Return the checksum of a put, given its key and value: the same result as `_check_of`."""
+def checksum_of_put(key: bytes, value: bytes) -> int:
+    """Return the checksum of a put, given its key and value: the same result as `_checksum_of`."""
     return zlib.crc32(value, zlib.crc32(key))
 
 
-def _check_of(command: store_pb2.Command) -> int:
+def _checksum_of(command: store_pb2.Command) -> int:
     """Return the checksum of a command. It detects that two clients share a session, and use the same sequence number
     for different commands.
     """
     if command.HasField("put"):
-        return check_of_put(command.put.key, command.put.value)
+        return checksum_of_put(command.put.key, command.put.value)
     if command.HasField("lock"):  # Without the TTL, because members can have different minimums.
         lock = command.lock
         return zlib.crc32(b"%b%x %d" % (lock.prefix, lock.lease, lock.leaves))

@@ -59,7 +59,7 @@ def read_gets(
     counts = store.operation_counts
     discarded_max = counts.discarded_bytes + READ_BYTES
     if len(requests) > RANGES_MAX:
-        ranges = (place for place, one in enumerate(requests) if not isinstance(one, bytes) and one.range_end)
+        ranges = (position for position, one in enumerate(requests) if not isinstance(one, bytes) and one.range_end)
         requests = requests[: next(islice(ranges, RANGES_MAX, None), None)]
 
     def read(request: Get) -> bytes:

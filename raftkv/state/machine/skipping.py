@@ -6,7 +6,7 @@ The checksum keeps a mistyped or forgotten flag from dropping another entry. The
 the entries of the last second count as not applied, and a restored cluster uses indexes again.
 
 The placeholder replaces the data wherever a log is read or received, so followers and the backup get it, too. They must
-not get the original, because a release without the bug would apply it. Every release takes the placeholder for a batch
+not get the original, because a release without the bug would apply it. Every release takes the placeholder for a proposal
 without commands. The state lists the placeholders that it has applied, so later starts need no flag, and accept it.
 
 A skipped change of members still changes the votes, because Raft has used them since the entry was appended.
@@ -51,7 +51,7 @@ class EntryError(DataDirError):
     """Applying an entry has failed because of its content or a bug. A copy from another member would not help."""
 
 
-def blame(entry: Entry, error: Exception) -> None:
+def raise_entry_error(entry: Entry, error: Exception) -> None:
     """Raise an EntryError for an error that occurred while an entry was read or applied, unless the disk has caused it."""
     cause = error.__cause__ if isinstance(error, StorageError) and error.__cause__ else error
     is_of_disk = isinstance(error, StorageError | OSError | lmdb.Error)

@@ -15,7 +15,7 @@ from raftkv.state.machine.compaction_pace import CompactionPace
 from raftkv.state.machine.config import StoreLimits
 from raftkv.state.machine.records import Records, delete_expired_sessions
 from raftkv.state.machine.unflushed import Unflushed
-from raftkv.state.mvcc.compaction.packer import Effort
+from raftkv.state.mvcc.compaction.packer import PackingLevel
 from raftkv.state.mvcc.lmdb_library import lmdb_errors
 from raftkv.state.mvcc.store import DELETIONS_AT_A_TIME, Store
 
@@ -60,12 +60,12 @@ class Upkeep:
         self._written_last = records
         self._pace.wrote(records, size_bytes)
 
-    def space_measured(self, *, has_spare: bool, effort: Effort | None = Effort.LOW) -> None:
+    def space_measured(self, *, has_spare: bool, effort: PackingLevel | None = PackingLevel.LOW) -> None:
         """Report whether there is so much space that compacted records may wait, and how tightly pages must be packed.
         Any thread may call this.
         """
         self._has_spare_space = has_spare
-        self._packer.effort = Effort.LOW if effort is Effort.MEDIUM and self._pace.is_busy else effort
+        self._packer.effort = PackingLevel.LOW if effort is PackingLevel.MEDIUM and self._pace.is_busy else effort
 
     def hasten_commit(self) -> None:
         """Make a commit due, because writes wait for freed space, which only counts from the next commit on."""

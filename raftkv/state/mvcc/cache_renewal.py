@@ -27,7 +27,7 @@ REMOVAL_WEIGHT: Final = 2_000
 """The removal of one record can change a whole group of pages (`page_groups`), which has about this many records."""
 
 
-class Need(Enum):
+class RenewalReason(Enum):
     """Why the cache needs a renewal."""
 
     OUTDATED = auto()
@@ -73,7 +73,7 @@ class CacheRenewal:
         index = self._store.environment.index
         return self._should_exist or 2 * self._uncached_count(index) >= self._records_min
 
-    def need(self) -> Need | None:
+    def need(self) -> RenewalReason | None:
         """Return None if a renewal would gain little. This deletes the cache of a store that has become small."""
         environment, index = self._store.environment, self._store.environment.index
         if not self.might_be_due:
@@ -89,9 +89,9 @@ class CacheRenewal:
         is_useless = removed >= REMOVED_SHARE * records and self._store.compactor.round is None
         is_lost = self._should_exist and (is_useless or not os.access(self.path, os.F_OK))
         if is_lost or index.uncached_count >= max(self._records_min, CHANGED_SHARE * records):
-            return Need.MISSING
+            return RenewalReason.MISSING
         is_outdated = self._uncached_count(index) >= max(self._records_min / 2, CHANGED_SHARE * records)
-        return Need.OUTDATED if is_outdated else None
+        return RenewalReason.OUTDATED if is_outdated else None
 
     def is_due(self) -> bool:
         """Return whether to call `prepare`."""

@@ -145,12 +145,12 @@ class ChangeSearch:
 
     def _advance(self, store: Store, position: bytes) -> None:
         """Replace the first version in the heap by the next one of its key from `position` on."""
-        _, place, is_long = self._next_versions[0]
+        _, index_key, is_long = self._next_versions[0]
         index: VersionIndex | None = store.index
         if is_long:
             index = None if store.long_keys is None else store.long_keys.index
-        if index is not None and index.cursor.set_range_dup(place, position):
-            heapreplace(self._next_versions, (index.cursor.value(), place, is_long))
+        if index is not None and index.cursor.set_range_dup(index_key, position):
+            heapreplace(self._next_versions, (index.cursor.value(), index_key, is_long))
         else:
             heappop(self._next_versions)
 

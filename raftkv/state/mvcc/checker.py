@@ -31,7 +31,13 @@ from raftkv.state.mvcc.lmdb_file import Meta, PageFile, Tree
 from raftkv.state.mvcc.lmdb_library import lmdb_errors
 from raftkv.state.mvcc.memory_index import MemoryIndex
 from raftkv.state.mvcc.page_groups import Checksums, Groups
-from raftkv.state.mvcc.start_cache import DRAFT_FILE, CopiedIndex, UnusableCacheError, encode_ending, read_cache
+from raftkv.state.mvcc.start_cache import (
+    DRAFT_FILE,
+    CopiedIndex,
+    UnusableCacheError,
+    encode_groups_and_trailer,
+    read_cache,
+)
 from raftkv.system.disk import disk_errors
 
 NICENESS: Final = 10
@@ -125,7 +131,7 @@ def _stop_signals_blocked() -> Iterator[None]:
 
 
 def _check(directory: Path, meta: Meta) -> None:
-    _give_way()
+    _lower_priority()
     unchanged = Checksums(directory / DATA_FILE, _cached_groups(directory), meta=meta).unchanged()
     check_state(directory / DATA_FILE, meta=meta, unchanged=unchanged)
 
@@ -137,7 +143,7 @@ def _write_cache(directory: Path, meta: Meta, draft: BinaryIO) -> None:
         _sync(draft)
         size_bytes += len(piece)
         checksum = crc32(piece, checksum)
-    _give_way()  # Not earlier, because the member keeps old pages of its index until the copy has arrived.
+    _lower_priority()  # Not earlier, because the member keeps old pages of its index until the copy has arrived.
     checksums = Checksums(directory / DATA_FILE, _cached_groups(directory), meta=meta, of_all_pages=True)
     checked = check_state(directory / DATA_FILE, meta=meta, unchanged=checksums.unchanged())
     entries = sum(one.records for one in checked.groups.values())
@@ -146,11 +152,11 @@ def _write_cache(directory: Path, meta: Meta, draft: BinaryIO) -> None:
         check_index_copy(directory / DRAFT_FILE, set_hash=checked.set_hash, entries=entries)
     except CorruptionError as error:
         raise StorageError(str(error)) from error
-    draft.write(encode_ending(CopiedIndex(size_bytes, entries, checksum), checksums.sealed(checked.groups)))
+    draft.write(encode_groups_and_trailer(CopiedIndex(size_bytes, entries, checksum), checksums.sealed(checked.groups)))
     _sync(draft)
 
 
-def _give_way() -> None:
+def _lower_priority() -> None:
     """Leave the processor to the member, and be the first process to end if memory runs out."""
     with suppress(PermissionError):  # systemd's SystemCallFilter=~@resources forbids it.
         os.nice(NICENESS)

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 
 from raftkv.state.mvcc.creation_order import CreationOrders
 from raftkv.state.mvcc.deferred_deletions import DeferredDeletions
-from raftkv.state.mvcc.free_jobs import FreeJobs, has_any_of_queue, is_of_queue
+from raftkv.state.mvcc.free_jobs import FreeJobs, has_job_queue_key, is_job_queue_key
 from raftkv.state.mvcc.key_blocks import KeyBlocks
 from raftkv.state.mvcc.long_keys import LongKeys, VersionIndex
 from raftkv.state.mvcc.sparse_ranges import SparseRanges
@@ -58,7 +58,7 @@ class DerivedStructures:
         return (
             self.follows_overwrites()
             or bool(self.sparse_ranges.starts or self.creation_orders)
-            or has_any_of_queue(keys)
+            or has_job_queue_key(keys)
         )
 
     def put(self, key: bytes, revision: int, is_new: bool) -> None:
@@ -72,7 +72,7 @@ class DerivedStructures:
         if self.sparse_ranges.starts:
             self.sparse_ranges.created(key)
         self.creation_orders.change(key, revision)
-        if is_of_queue(key):
+        if is_job_queue_key(key):
             self.free_jobs.change(key)
 
     def delete(self, key: bytes, revision: int) -> None:
@@ -82,7 +82,7 @@ class DerivedStructures:
         self.creation_orders.change(key, 0)
         if self.writer_candidates.queues:
             self.writer_candidates.remove(key)
-        if is_of_queue(key):
+        if is_job_queue_key(key):
             self.free_jobs.change(key)
 
     def delete_all(self, keys: Sequence[bytes], revision: int, *, is_range: bool) -> None:

@@ -33,14 +33,14 @@ def oldest_keys(store: Store, position: bytes) -> tuple[list[Written], bytes]:
     next position, which is unchanged at the end.
     """
     cursor, found, read_bytes = store.revisions_cursor, list[tuple[bytes, Written]](), 0
-    for place, stored in islice(cursor if cursor.set_range(position) else (), SLICE_RECORDS):
+    for lmdb_key, stored in islice(cursor if cursor.set_range(position) else (), SLICE_RECORDS):
         if (item := KeyValue.FromString(stored)).lease in EVICTABLE_LEASES:
             size = len(stored) + 2 * len(item.key) + OVERHEAD_BYTES
-            found.append((place, Written(item.key, item.mod_revision, size)))
-        position, read_bytes = place + b"\0", read_bytes + len(stored)
+            found.append((lmdb_key, Written(item.key, item.mod_revision, size)))
+        position, read_bytes = lmdb_key + b"\0", read_bytes + len(stored)
         if read_bytes >= SLICE_BYTES:
             break
-    return [one for place, one in found if (store.latest(one.key) or b"").startswith(place)], position
+    return [one for lmdb_key, one in found if (store.latest(one.key) or b"").startswith(lmdb_key)], position
 
 
 def unused_leases(store: Store, ids: range) -> tuple[list[int], range]:

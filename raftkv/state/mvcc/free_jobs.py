@@ -44,12 +44,12 @@ _PART_END_MAX: Final = QUEUE_PREFIX_BYTES_MAX + len(DUE)
 _JOBS, _TAKEN, _DUE = (b"/" + part for part in (JOBS, TAKEN, DUE))
 _RUN_BEGINS: Final = re.compile(b"\0\1")
 
-is_of_queue = _PART.search
+is_job_queue_key = _PART.search
 """Returns a true value for the keys whose creation and deletion `FreeJobs.change` must get."""
 
 
-def has_any_of_queue(keys: Iterable[bytes]) -> bool:
-    """Like `is_of_queue` for many keys, and faster. It can also be true if none is of a queue."""
+def has_job_queue_key(keys: Iterable[bytes]) -> bool:
+    """Like `is_job_queue_key` for many keys, and faster. It can also be true if none is of a queue."""
     joined = b"".join(keys)
     return _JOBS in joined or _TAKEN in joined or _DUE in joined
 
@@ -204,7 +204,7 @@ class FreeJobs:
             self._load_slice(keys)
             has_more = len(keys) == SLICE_KEYS and cursor.set_key(keys[-1])  # Slices overlap, as a run can begin there.
         if self._long_keys is not None:
-            for key in filter(is_of_queue, self._long_keys.order.in_range(b"", None)):
+            for key in filter(is_job_queue_key, self._long_keys.order.in_range(b"", None)):
                 self.change(key)
 
     def _load_slice(self, keys: list[bytes]) -> None:
@@ -258,12 +258,12 @@ class FreeJobs:
 
     def _exists(self, key: bytes) -> bool:
         """Like `Store.latest`, but it also works in the read transaction of `load`."""
-        index, place = self._index, key
+        index, index_key = self._index, key
         if len(key) > KEY_BYTES_MAX:
             if self._long_keys is None:
                 return False
-            index, place = self._long_keys.index, digest_of(key)
-        if not (index.seek(place) and index.last_version()) or index.found_version()[VERSION_COUNT] == TOMBSTONE:
+            index, index_key = self._long_keys.index, digest_of(key)
+        if not (index.seek(index_key) and index.last_version()) or index.found_version()[VERSION_COUNT] == TOMBSTONE:
             return False
         return not self._deletions.revision_of(key)
 

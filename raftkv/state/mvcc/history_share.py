@@ -42,9 +42,11 @@ def prepare_history_share(store: Store) -> Callable[[], float]:
     reader = store.reader()
 
     def is_current(revision: bytes, key: bytes) -> bool:
-        database, place = (index.short_keys, key) if len(key) <= KEY_BYTES_MAX else (index.long_index, digest_of(key))
+        database, index_key = (
+            (index.short_keys, key) if len(key) <= KEY_BYTES_MAX else (index.long_index, digest_of(key))
+        )
         with reader.index_txn.cursor(database) as versions:
-            newest: bytes = versions.value() if versions.set_key(place) and versions.last_dup() else b""
+            newest: bytes = versions.value() if versions.set_key(index_key) and versions.last_dup() else b""
         return newest[:REVISION_BYTES] == revision and newest[VERSION_COUNT] != TOMBSTONE
 
     def run() -> float:

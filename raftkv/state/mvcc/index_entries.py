@@ -69,8 +69,8 @@ def might_have_long_keys(store: Store, start: bytes, end: bytes | None) -> bool:
 def _latest_version(store: Store, key: bytes) -> bytes:
     if deleted := store.deferred_deletions.revision_of(key):
         return VERSION.pack(deleted, 0, 0, 0, 0, 0)
-    index, place = store.place_of(key)
-    return index.found_version() if index.seek(place) and index.last_version() else _REMOVED
+    index, index_key = store.locate_key(key)
+    return index.found_version() if index.seek(index_key) and index.last_version() else _REMOVED
 
 
 def _with_deferred(store: Store, keys: list[bytes], versions: list[bytes]) -> list[bytes]:
@@ -120,8 +120,8 @@ def _long_keys(
     for key in store.long_keys.order.in_range(start, end):
         if len(latest) == keys:
             return latest, latest[-1][0] + b"\0"
-        index, place = store.place_of(key)
-        is_here = index.seek(place) and index.last_version()
+        index, index_key = store.locate_key(key)
+        is_here = index.seek(index_key) and index.last_version()
         assert is_here, f"a key of {len(key)} bytes has a place and no version"
         latest.append((key, index.found_version()))
     return latest, next_start

@@ -254,7 +254,7 @@ class PageFile:
                 if numbers[0] >= len(numbers):
                     raise self.damaged("the list of free pages is cut short")
                 for number in numbers[1 : numbers[0] + 1]:
-                    self._meet(number, 1)
+                    self._mark_as_read(number, 1)
 
     def leaves(self, tree: Tree, flags: int = 0) -> Iterator[list[Pair]]:
         """Yield all records of a tree as (key, data), in short lists and in no particular order. For a key with
@@ -306,11 +306,11 @@ class PageFile:
 
     def take_pages(self, numbers: Iterable[int]) -> None:
         """Count pages of the file as read. Raises CorruptionError if one of them was read before."""
-        met = self._met
+        read_flags = self._read_flags
         for number in numbers:
-            if met[number]:
+            if read_flags[number]:
                 raise self.damaged(f"page {number} is in two places")
-            met[number] = 1
+            read_flags[number] = 1
 
     def fetch_pages(self, numbers: Iterable[int]) -> None:
         """Ask the kernel for these pages, with one request for each run of neighbours."""
@@ -339,7 +339,7 @@ class PageFile:
 
     def page(self, number: int, kind: int) -> bytes:
         """Return a page of a tree. Raises CorruptionError unless it is of the expected `kind`, such as a leaf."""
-        self._meet(number, 1)
+        self._mark_as_read(number, 1)
         data = self._read(number * self._page_bytes, self._page_bytes)
         found, _, flags, _, _ = _HEADER.unpack_from(data)
         if found != number or flags != kind:
@@ -349,25 +349,25 @@ class PageFile:
     def overflow(self, number: int, size: int) -> tuple[bytes, int]:
         """Read a value that is too large for a single page. Return the value, and the number of its pages."""
         pages = (_HEADER_BYTES + size - 1) // self._page_bytes + 1
-        self._meet(number, pages)
+        self._mark_as_read(number, pages)
         data = self._read(number * self._page_bytes, _HEADER_BYTES + size)
         found, _, flags, count = _OVERFLOW_HEADER.unpack_from(data)
         # A value that shrinks within a transaction keeps its pages (`mdb_cursor_put` in mdb.c).
         if (found, flags) != (number, _OVERFLOW) or count < pages:
             raise self.damaged(f"page {number} is not the first of {pages} pages of a large value")
         if count > pages:
-            self._meet(number + pages, count - pages)
+            self._mark_as_read(number + pages, count - pages)
         return data[_HEADER_BYTES:], count
 
     @cached_property
-    def _met(self) -> bytearray:
+    def _read_flags(self) -> bytearray:
         """1 for each page that was read."""
         return bytearray(self.meta.last_page + 1)
 
-    def _meet(self, number: int, count: int) -> None:
-        if not _META_PAGES <= number <= len(self._met) - count or any(self._met[number : number + count]):
+    def _mark_as_read(self, number: int, count: int) -> None:
+        if not _META_PAGES <= number <= len(self._read_flags) - count or any(self._read_flags[number : number + count]):
             raise self.damaged(f"page {number} is in two places, or beyond the end")
-        self._met[number : number + count] = b"\1" * count
+        self._read_flags[number : number + count] = b"\1" * count
 
     def _read(self, offset: int, size: int) -> bytes:
         try:

@@ -49,14 +49,14 @@ class VersionIndex:
         self.salt = salt
         """Start value of the entries' checksums, which is different for each database."""
 
-    def free_own_page(self, place: bytes) -> None:
+    def free_own_page(self, lmdb_key: bytes) -> None:
         """Insert a key again if it has one version left. LMDB gives a key with some dozen versions a page of its own,
         and never takes it back.
         """
-        if self.seek(place) and self.cursor.count() == 1:
+        if self.seek(lmdb_key) and self.cursor.count() == 1:
             packed = self.found_version()
             self.delete(dupdata=True)
-            self.put(place, packed)
+            self.put(lmdb_key, packed)
 
 
 class KeyOrder:
@@ -86,8 +86,8 @@ class KeyOrder:
         """Return False if the first pieces show that no long key lies in a range. This takes one lookup."""
         if not self._order.set_range(_ROOT + start[:PIECE_BYTES]):
             return False
-        place = self._order.key()
-        return place.startswith(_ROOT) and (end is None or place[DIGEST_BYTES:] < end)
+        lmdb_key = self._order.key()
+        return lmdb_key.startswith(_ROOT) and (end is None or lmdb_key[DIGEST_BYTES:] < end)
 
     def in_range(self, start: bytes, end: bytes | None) -> Iterator[bytes]:
         """Yield the long keys from `start` up to `end`, in order. Meanwhile, none may be added or removed."""
@@ -147,17 +147,17 @@ class KeyOrder:
                 return b"".join(parts)
             digest.update(piece)
 
-    def _flags(self, place: bytes) -> int:
-        found = self._order.get(place)
+    def _flags(self, lmdb_key: bytes) -> int:
+        found = self._order.get(lmdb_key)
         return 0 if found is None else found[0]
 
-    def _set_flags(self, place: bytes, before: int, after: int) -> None:
+    def _set_flags(self, lmdb_key: bytes, before: int, after: int) -> None:
         if before == after:
             return
         if after:
-            self._order.put(place, bytes((after,)))
+            self._order.put(lmdb_key, bytes((after,)))
         else:
-            is_found = self._order.set_key(place) and self._order.delete()
+            is_found = self._order.set_key(lmdb_key) and self._order.delete()
             assert is_found, "the place of a key is not there"
 
 

@@ -39,8 +39,8 @@ from raftkv.state.mvcc.schema import REVISION_BYTES, VERSION
 from raftkv.state.mvcc.selection import (
     SLICE_KEYS,
     Found,
-    Looked,
     Slice,
+    SliceCallback,
     select_slice,
     select_slices,
     select_whole,
@@ -64,7 +64,7 @@ COUNTED_KEYS: Final = 500
 """Number of keys per slice, if the keys are only counted."""
 SORTED_KEY_BYTES: Final = 280
 """Memory of the objects with which a key is sorted, besides its bytes and those of its value."""
-WEIGHED_BYTES_MIN: Final = 2 << 10
+MEASURED_VALUE_BYTES_MIN: Final = 2 << 10
 """Values that are smaller on average take about as long to measure as to read."""
 
 _rank_of = itemgetter(0)
@@ -112,7 +112,7 @@ def read_range_slices(
     slice_keys: int = SLICE_KEYS,
     joined_bytes_max: int = ANSWER_BYTES_MAX,
     pin: bool = True,
-    looked: Looked = None,
+    on_slice: SliceCallback = None,
     may_cache: bool = True,
     with_deleted: bool = False,
     present: int | None = None,
@@ -121,7 +121,7 @@ def read_range_slices(
     `slice_keys` keys or a megabyte.
 
     Between two pieces, the caller may write, commit, or compact. The revision is fixed by this call, and compaction
-    keeps its records until the iterator ends or is closed. `looked` is called with each slice of keys, so that the
+    keeps its records until the iterator ends or is closed. `on_slice` is called with each slice of keys, so that the
     caller can limit the work. If `may_cache` is False, these slices have every existing key of the range, and with
     `with_deleted` also the deleted ones. Cached parts are joined up to `joined_bytes_max` bytes. `present` is an earlier
     revision to treat as the current one; the caller must pin it (`Compactor.pinned`).
@@ -139,24 +139,24 @@ def read_range_slices(
         return iter((_found(store, store.version_at(request.key, revision), present),))
 
     def short_or_long() -> Iterator[bytes]:
-        if short := _short_pieces(store, request, revision, present, slice_keys, looked, may_cache, with_deleted):
+        if short := _short_pieces(store, request, revision, present, slice_keys, on_slice, may_cache, with_deleted):
             yield from short
             return
         if may_cache and request.range_end and not is_sorted(request) and filter_of(request) is None:
-            pieces = _plain_pieces(store, request, revision, present, slice_keys, joined_bytes_max, looked)
+            pieces = _plain_pieces(store, request, revision, present, slice_keys, joined_bytes_max, on_slice)
         elif may_cache and is_search_by_creation(request):
-            pieces = _created_pieces(store, request, revision, present, slice_keys, looked)
+            pieces = _created_pieces(store, request, revision, present, slice_keys, on_slice)
         else:
             slices = select_slices(
-                store, request.key, request.range_end, revision, slice_keys, looked, with_deleted=with_deleted
+                store, request.key, request.range_end, revision, slice_keys, on_slice, with_deleted=with_deleted
             )
-            pieces = _range_pieces(store, request, slices, present, slice_keys, is_write=looked is not None)
+            pieces = _range_pieces(store, request, slices, present, slice_keys, is_write=on_slice is not None)
         yield from pinned(store, revision, pieces) if pin else pieces
 
     return short_or_long()
 
 
-def weigh_range(store: Store, request: RangeRequest, revision: int) -> Iterator[int]:
+def range_size_bounds(store: Store, request: RangeRequest, revision: int) -> Iterator[int]:
     """Yield growing lower bounds of the memory for a range's response or its sorting, without reading its values.
 
     The store may change between two of them. There are none for a range that keeps only some of its values, and
@@ -173,7 +173,7 @@ def weigh_range(store: Store, request: RangeRequest, revision: int) -> Iterator[
         size += store.environment.large_values.total_bytes(store.revisions_cursor, keys)
         count += len(keys)
         yield size
-        if count == count_max or size < count * WEIGHED_BYTES_MIN:
+        if count == count_max or size < count * MEASURED_VALUE_BYTES_MIN:
             return
 
 
@@ -183,7 +183,7 @@ def _short_pieces(
     revision: int,
     present: int,
     slice_keys: int,
-    looked: Looked,
+    on_slice: SliceCallback,
     may_cache: bool,
     with_deleted: bool,
 ) -> tuple[bytes, ...] | None:
@@ -197,9 +197,9 @@ def _short_pieces(
         return None
     if whole is None or (parts := short_response(store, request, whole, present, values_together)) is None:
         return None
-    if looked is None:
+    if on_slice is None:
         return parts
-    looked(whole)
+    on_slice(whole)
     # All members must count the same work (`work_limit`). So the first piece is that of `_range_pieces`: its size
     # counts even if the keys have exceeded the limit.
     return (b"", *parts) if is_sorted(request) else parts
@@ -261,7 +261,7 @@ def _plain_pieces(
     present: int,
     slice_keys: int,
     joined_bytes_max: int,
-    looked: Looked,
+    on_slice: SliceCallback,
 ) -> Iterator[bytes]:
     """Like `_range_pieces`, but with the cached blocks, for requests without sorting and filters."""
     limit = max(request.limit, 0)
@@ -288,8 +288,8 @@ def _plain_pieces(
                 continue
         border = blocks.next_border(start, end)
         piece, next_start = select_slice(store, start, border, revision, slice_keys if left else COUNTED_KEYS)
-        if looked is not None:
-            looked(piece)
+        if on_slice is not None:
+            on_slice(piece)
         found = len(piece.keys)
         count += found
         slice_end, known_block, block_count = next_start or border, None, len(blocks)
@@ -376,14 +376,14 @@ def _range_pieces(
 
 
 def _created_pieces(
-    store: Store, request: RangeRequest, revision: int, present: int, slice_keys: int, looked: Looked
+    store: Store, request: RangeRequest, revision: int, present: int, slice_keys: int, on_slice: SliceCallback
 ) -> Iterator[bytes]:
     """Like `_range_pieces`, for the key that was created first or last. The first search caches the range."""
     start, end = request.key, request.range_end
     is_present = store.read_revision == revision  # The read is at the current revision.
     order = store.derived.creation_orders.find((start, end)) if is_present else None
     if order is None:
-        slices = select_slices(store, start, end, revision, slice_keys, looked)
+        slices = select_slices(store, start, end, revision, slice_keys, on_slice)
         if is_present and end != FROM_KEY:
             slices = _cached_by_creation(store, (start, end), slices)
         yield from _range_pieces(store, request, slices, present, slice_keys)

@@ -78,7 +78,7 @@ class ResponseLimit:
             request,
             joined_bytes_max=SMALL_BYTES_MAX,
             pin=False,
-            looked=lambda found: self._count(store, found.counted if request.revision > 0 else len(found.keys)),
+            on_slice=lambda found: self._count(store, found.counted if request.revision > 0 else len(found.keys)),
         ):
             if not self.has_room(len(piece)):
                 return

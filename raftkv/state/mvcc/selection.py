@@ -77,7 +77,7 @@ class Slice(NamedTuple):
         return any(words[word::_VERSION_WORDS].tobytes() != none for word in _LEASE_WORDS)
 
 
-Looked = Callable[[Slice], object] | None
+SliceCallback = Callable[[Slice], object] | None
 """Called with each slice that was read, so that the caller can count the work."""
 
 
@@ -87,19 +87,19 @@ def select_slices(
     range_end: bytes,
     revision: int,
     slice_keys: int,
-    looked: Looked = None,
+    on_slice: SliceCallback = None,
     *,
     with_deleted: bool = False,
     first_keys: int = 0,
 ) -> Iterator[Slice]:
     """Yield the keys of a range at a revision, in slices of about `slice_keys`, between which the store may change.
-    `looked` is called with each slice, so that the caller can limit the work. `first_keys` shortens the first slice.
+    `on_slice` is called with each slice, so that the caller can limit the work. `first_keys` shortens the first slice.
     """
     if not range_end:
         packed = store.version_at(key, revision)
         piece = Slice([], [], [], 1) if packed is None else Slice([key], [packed], [], 1)
-        if looked is not None:
-            looked(piece)
+        if on_slice is not None:
+            on_slice(piece)
         if packed is not None:
             yield piece
         return
@@ -111,13 +111,15 @@ def select_slices(
             store.begin()
             # In clusters with an old version (`machine.rules`), the size of the slices affects which log entries exceed
             # the work limit, so all members must use the same size.
-            names, versions, count, start = walk(store, start, end, slice_keys, LONG_KEY_COST if looked is None else 1)
+            names, versions, count, start = walk(
+                store, start, end, slice_keys, LONG_KEY_COST if on_slice is None else 1
+            )
             piece = _visible(store, names, versions, revision, count)
         else:
             piece, start = select_slice(store, start, end, revision, keys)
             keys = slice_keys if piece.keys or slice_keys >= SLICE_KEYS else DELETED_FACTOR * slice_keys
-        if looked is not None:
-            looked(piece)
+        if on_slice is not None:
+            on_slice(piece)
         yield piece
 
 

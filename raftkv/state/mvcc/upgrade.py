@@ -58,7 +58,7 @@ def _empty_index(env: lmdb.Environment, txn: lmdb.Transaction[bytes]) -> int:
     order_hash = 0
     with suppress(lmdb.NotFoundError):  # The store has never had a long key.
         order = env.open_db(b"long_order", txn=txn, create=False)
-        order_hash = sum(crc32(place + flags, LONG_ORDER_SALT) for place, flags in txn.cursor(order))
+        order_hash = sum(crc32(lmdb_key + flags, LONG_ORDER_SALT) for lmdb_key, flags in txn.cursor(order))
         databases += order, env.open_db(b"long_index", txn=txn, create=False, dupsort=True)
     for database in databases:
         txn.drop(database, delete=False)

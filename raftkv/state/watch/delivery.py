@@ -16,7 +16,7 @@ from raftkv.state.watch.held_events import HeldEvents
 from raftkv.state.watch.limits import WatchLimits
 from raftkv.state.watch.outbox import surely_refused
 from raftkv.state.watch.watcher import Watcher
-from raftkv.state.watch.work import Pieces
+from raftkv.state.watch.work import WorkSteps
 from raftkv.system.memory_budget import SMALL_BYTES, MemoryBudget, Use
 
 YIELD_AFTER = 20
@@ -63,14 +63,14 @@ class Delivery:
         self._wanted: dict[Watcher, list[bytes]] = {}
         self._lacking: dict[Watcher, None] = {}
         self._held = 0
-        self._look_at = self._limits.events_gathered
+        self._next_check_count = self._limits.events_gathered
         self._uncounted_bytes = 0
         self._reservation.release()
         if self._offered is not None:
             self._offered.release()
             self._offered = None
 
-    def gather(self, group: WatcherGroup, changes: Iterable[Change], *, has_previous: bool) -> Pieces:
+    def gather(self, group: WatcherGroup, changes: Iterable[Change], *, has_previous: bool) -> WorkSteps:
         """Collect the events for each watcher whose keys have changed. All changes must have the same revision. More
         changes of that revision can follow in the next call.
 
@@ -79,7 +79,7 @@ class Delivery:
         looked_at = 0
         for change in changes:
             revision = change.revision
-            if self._held >= self._look_at:
+            if self._held >= self._next_check_count:
                 self._park_refused(revision)
             plain = full = b""
             looked_at += 1
@@ -111,7 +111,7 @@ class Delivery:
                 looked_at = 0
         yield 1
 
-    def _count(self, group: WatcherGroup, revision: int) -> Pieces:
+    def _count(self, group: WatcherGroup, revision: int) -> WorkSteps:
         """Take memory for the latest events. If there is none, keep at most one watcher, which might fit alone."""
         more, self._uncounted_bytes = self._uncounted_bytes, 0
         if self._reservation.try_add(more, may_exceed=True):
@@ -135,9 +135,9 @@ class Delivery:
             if watcher.group is not None:
                 self._park(watcher, revision)
         self._held = sum(map(len, self._wanted.values()))
-        self._look_at = max(2 * self._held, self._limits.events_gathered)
+        self._next_check_count = max(2 * self._held, self._limits.events_gathered)
 
-    def offer(self, group: WatcherGroup, revision: int) -> Pieces:
+    def offer(self, group: WatcherGroup, revision: int) -> WorkSteps:
         """After all events of a revision were collected, add each watcher's events to the queue of its stream.
 
         The header of a response has the revision of its last event, because some clients resume after that revision.

@@ -22,7 +22,7 @@ watches of very long keys could use much memory.
 """
 
 
-class _BehindEverything(bytes):
+class _AfterAllKeys(bytes):
     """The end of a range without an upper bound. It compares greater than any key, and equal only to itself."""
 
     __slots__ = ()
@@ -46,7 +46,7 @@ class _BehindEverything(bytes):
         return id(self)
 
 
-BEHIND_EVERYTHING = _BehindEverything(b"\xff")
+AFTER_ALL_KEYS = _AfterAllKeys(b"\xff")
 
 _Create = rpc_pb2.WatchCreateRequest
 
@@ -118,7 +118,7 @@ class Watcher:
     def key_range(self) -> KeyRange:
         if self.end is None:
             return self.key, self.key + b"\0"
-        return self.key, None if self.end is BEHIND_EVERYTHING else self.end
+        return self.key, None if self.end is AFTER_ALL_KEYS else self.end
 
     def overlaps(self, spans: Sequence[tuple[bytes, bytes]]) -> bool:
         """Return whether any of `spans`, each a first and a last key, might contain a watched key."""
@@ -131,9 +131,9 @@ def watched_range(request: rpc_pb2.WatchCreateRequest) -> tuple[bytes, bytes | N
     key = request.key or SMALLEST_KEY
     if not request.range_end:
         return key, None
-    return key, BEHIND_EVERYTHING if request.range_end == NO_END else request.range_end
+    return key, AFTER_ALL_KEYS if request.range_end == NO_END else request.range_end
 
 
 def is_empty(key: bytes, end: bytes | None) -> bool:
     """Return whether a range cannot contain any key. As in etcd, such a range cannot be watched."""
-    return end is not None and end != BEHIND_EVERYTHING and key >= end
+    return end is not None and end != AFTER_ALL_KEYS and key >= end

@@ -34,7 +34,7 @@ main({descriptor}, **{options})
 
 
 @dataclass(frozen=True, kw_only=True)
-class Ending:
+class CommandResult:
     """How a command has ended.
 
     Attributes:
@@ -62,7 +62,7 @@ class Guard:
         self.is_stopping = False
         self._is_service = is_service
         self._is_mixed = is_mixed
-        self._strangers = family_of(os.getpid())[1:]
+        self._earlier_children = family_of(os.getpid())[1:]
         """Children that this process had before, as after `logger & exec raftkv lock`."""
         self._started: list[ProcessRef] = []
         self._early_signals: list[int] | None = []
@@ -116,7 +116,7 @@ class Guard:
         left_s: Callable[[], float],
         grace_s: float,
         on_lost: Callable[[], object],
-    ) -> Ending:
+    ) -> CommandResult:
         """Run a command. Its processes have ended when this returns or raises.
 
         Args:
@@ -145,7 +145,7 @@ class Guard:
 
     def _follow(
         self, deadline: float, left_s: Callable[[], float], grace_s: float, on_lost: Callable[[], object]
-    ) -> Ending:
+    ) -> CommandResult:
         is_lost = has_leftovers = False
         give_up_at = math.inf
         while self._channel.is_open and host_time() < give_up_at:
@@ -157,11 +157,11 @@ class Guard:
                         is_lost = True
                         on_lost()
                     case ["failed", errno]:
-                        return Ending(errno=errno)
+                        return CommandResult(errno=errno)
                     case ["leftovers"]:
                         has_leftovers = True
                     case ["ended", status]:
-                        return Ending(status=status, is_lost=is_lost, has_leftovers=has_leftovers)
+                        return CommandResult(status=status, is_lost=is_lost, has_leftovers=has_leftovers)
             if give_up_at == math.inf:
                 now = host_time()  # First, so that a pause between these two lines makes the deadline earlier.
                 left = left_s()
@@ -176,13 +176,13 @@ class Guard:
         if give_up_at < math.inf and not is_lost:
             is_lost = True
             on_lost()
-        return Ending(status=-signal.SIGKILL, is_lost=is_lost)
+        return CommandResult(status=-signal.SIGKILL, is_lost=is_lost)
 
     def _kill_all(self) -> None:
         """Kill the guard and all processes of the command, and wait for their end."""
         own = ProcessRef.of(os.getpid())
         while True:
-            found = set(families_of([own, *self._started])) - {own, *families_of(self._strangers)}
+            found = set(families_of([own, *self._started])) - {own, *families_of(self._earlier_children)}
             if not any(process.alive for process in found):
                 break
             signal_all(found, signal.SIGKILL)

@@ -84,7 +84,7 @@ async def _watch(area: Area, channel: GrpcChannel) -> None:
 
 
 def _say(call: GrpcCall, **request: object) -> None:
-    call.say(rpc.WatchRequest(**request).SerializeToString())
+    call.send_message(rpc.WatchRequest(**request).SerializeToString())
 
 
 async def _catch_up(area: Area, channel: GrpcChannel) -> int:

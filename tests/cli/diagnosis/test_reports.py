@@ -42,7 +42,7 @@ def test_only_a_request_that_needs_a_login_gets_the_whole_command_timeout(tmp_pa
     ],
 )
 def test_only_the_default_timeouts_are_shortened(flags, dial_s, call_s):
-    used = reports.impatient(Settings(**flags, chosen=frozenset(flags)))
+    used = reports.with_short_timeouts(Settings(**flags, chosen=frozenset(flags)))
 
     assert (used.dial_timeout, used.command_timeout) == (dial_s, call_s)
 

@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from raftkv.cli.serve.command import serve
-from raftkv.cli.serve.etcd_flags import FLAG_BY_NAME, FLAGS, GATES, Given, judge
+from raftkv.cli.serve.etcd_flags import FLAG_BY_NAME, FLAGS, GATES, Given, check_flags
 from raftkv.errors import ConfigError
 from tests.needs import needs
 
@@ -72,11 +72,11 @@ def test_an_etcd_flag_without_effect_is_reported(flag: object) -> None:
 
     if row.refused:
         with pytest.raises(ConfigError) as raised:
-            judge([given])
+            check_flags([given])
         told = str(raised.value)
         assert "$ETCD_X" in told
     else:
-        (told,) = judge([given])
+        (told,) = check_flags([given])
 
     assert f"--{row.name}" in told
     assert row.reason in told
@@ -86,11 +86,11 @@ def test_an_etcd_flag_without_effect_is_reported(flag: object) -> None:
 def test_an_ignored_etcd_flag_at_its_default_is_not_reported() -> None:
     defaults = {"pre-vote": "true", "proxy": "off", "discovery": "", "metrics": "basic"}
 
-    assert judge(Given(f"--{name}", value) for name, value in defaults.items()) == []
+    assert check_flags(Given(f"--{name}", value) for name, value in defaults.items()) == []
 
 
 def test_flags_ignored_for_the_same_reason_share_one_line() -> None:
-    lines = judge(Given(f"--{name}", "5") for name in ("max-wals", "wal-dir", "max-snapshots", "max-wals"))
+    lines = check_flags(Given(f"--{name}", "5") for name in ("max-wals", "wal-dir", "max-snapshots", "max-wals"))
 
     assert lines == [
         "--max-wals, --max-snapshots have no effect here: files are deleted as soon as they are no longer needed",
@@ -99,16 +99,16 @@ def test_flags_ignored_for_the_same_reason_share_one_line() -> None:
 
 
 def test_a_feature_gate_of_etcd_is_treated_like_the_flag_it_replaces() -> None:
-    assert judge([Given("--feature-gates", "InitialCorruptCheck=true, LeaseCheckpoint=true")]) == []
-    assert judge([Given("--feature-gates", "CompactHashCheck=true")]) == [
+    assert check_flags([Given("--feature-gates", "InitialCorruptCheck=true, LeaseCheckpoint=true")]) == []
+    assert check_flags([Given("--feature-gates", "CompactHashCheck=true")]) == [
         "--feature-gates CompactHashCheck has no effect here: --corrupt-check-time sets how often members are compared"
     ]
-    assert judge([Given("--feature-gates", "FastLeaseKeepAlive=true,PriorityRequest=false")]) == []
-    assert len(judge([Given("--feature-gates", "FastLeaseKeepAlive=false,PriorityRequest=true")])) == 2
+    assert check_flags([Given("--feature-gates", "FastLeaseKeepAlive=true,PriorityRequest=false")]) == []
+    assert len(check_flags([Given("--feature-gates", "FastLeaseKeepAlive=false,PriorityRequest=true")])) == 2
     with pytest.raises(ConfigError, match=f"'Bogus=true' is unknown; allowed are .*{', '.join(GATES)}"):
-        judge([Given("--feature-gates", "Bogus=true")])
+        check_flags([Given("--feature-gates", "Bogus=true")])
 
 
 def test_a_boolean_flag_of_etcd_accepts_only_boolean_values() -> None:
     with pytest.raises(ConfigError, match=r"--pre-vote: 'maybe' is neither true nor false"):
-        judge([Given("--pre-vote", "maybe")])
+        check_flags([Given("--pre-vote", "maybe")])

@@ -168,8 +168,8 @@ def test_what_a_program_keeps_on_purpose_without_a_reference_is_renewed(kv, name
 async def test_a_lease_that_is_granted_after_its_queue_was_dropped_expires(node, name, monkeypatch):
     granted, may_return, grant = asyncio.Future(), asyncio.Event(), leasing.grant
 
-    async def slow_grant(home, lease_id, *arguments):
-        ttl = await grant(home, lease_id, *arguments)
+    async def slow_grant(engine_provider, lease_id, *arguments):
+        ttl = await grant(engine_provider, lease_id, *arguments)
         granted.set_result(lease_id)
         await may_return.wait()
         return ttl

@@ -6,13 +6,13 @@ import re
 from collections.abc import Callable, Mapping
 
 from raftkv.diagnosis.doctor.cluster import Answer, Cluster, Trouble, assembled
-from raftkv.net.hindrance import Hindrance
+from raftkv.net.hindrance import FailureKind
 from raftkv.pb import report_pb2, rpc_pb2
 
 NOW = 1_800_000_000.0
 DAY_S = 86_400.0
-REFUSED = Trouble("connection refused", Hindrance.CLOSED_PORT, NOW - 1.2)
-SILENT = Trouble("no answer within 2 s", Hindrance.SILENCE, NOW - 2)
+REFUSED = Trouble("connection refused", FailureKind.CLOSED_PORT, NOW - 1.2)
+SILENT = Trouble("no answer within 2 s", FailureKind.SILENCE, NOW - 2)
 
 Change = Callable[[dict[str, report_pb2.NodeReport]], object]
 

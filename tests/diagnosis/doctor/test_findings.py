@@ -11,7 +11,7 @@ from raftkv.diagnosis.doctor.finding import Level
 from raftkv.diagnosis.doctor.machines import quantile_s
 from raftkv.diagnosis.doctor.quorum import may_stop
 from raftkv.diagnosis.doctor.summary import examine, summary
-from raftkv.net.hindrance import Hindrance
+from raftkv.net.hindrance import FailureKind
 from raftkv.pb import report_pb2, rpc_pb2
 from raftkv.transport.handshake import UnsupportedRelease
 from tests.diagnosis.doctor.reports import DAY_S, NOW, REFUSED, SILENT, Change, cluster_of, healthy, mentions, without
@@ -305,7 +305,7 @@ def test_a_member_that_only_the_caller_cannot_reach_is_not_missing(names: list[s
     for name in names:
         del reports[name]
     cluster = cluster_of(
-        reports, dict.fromkeys((1, 3), Trouble("10.0.0.3:2379: certificate has expired", Hindrance.TLS))
+        reports, dict.fromkeys((1, 3), Trouble("10.0.0.3:2379: certificate has expired", FailureKind.TLS))
     )
 
     found = examine(cluster)
@@ -374,7 +374,7 @@ def test_doctor_suggests_a_new_peer_url_for_a_running_unreachable_member() -> No
     reports["n3"].leader = 0
     for name in ("n1", "n2"):
         reports[name].links[1].trouble = "connection refused"
-        reports[name].links[1].hindrance = Hindrance.CLOSED_PORT
+        reports[name].links[1].hindrance = FailureKind.CLOSED_PORT
 
     found = examine(cluster_of(reports))
 

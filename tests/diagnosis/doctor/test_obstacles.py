@@ -7,11 +7,11 @@ from raftkv.diagnosis.doctor.finding import Level
 from raftkv.diagnosis.doctor.quorum import may_stop
 from raftkv.diagnosis.doctor.summary import examine, summary
 from raftkv.diagnosis.doctor.tie_breaker import described
-from raftkv.net.hindrance import Hindrance
+from raftkv.net.hindrance import FailureKind
 from tests.diagnosis.doctor.reports import REFUSED, SILENT, cluster_of, healthy, mentions, without
 from tests.diagnosis.doctor.zoned import Zoned
 
-TOO_EARLY = Trouble("certificate is not yet valid", Hindrance.TLS)
+TOO_EARLY = Trouble("certificate is not yet valid", FailureKind.TLS)
 
 
 def found(cluster):
@@ -86,11 +86,11 @@ def test_a_record_that_refuses_writes_is_no_reason_to_force_a_new_cluster():
     [
         (TOO_EARLY, "first check the certificates and the clock of n2"),
         (
-            Trouble("temporary failure in name resolution", Hindrance.LOOKUP),
+            Trouble("temporary failure in name resolution", FailureKind.LOOKUP),
             "start n2 or n3 again, or if they run, repair the lookup of the host name of n2",
         ),
         (REFUSED, "start n2 or n3 again"),
-        (Trouble("it closed the connection", Hindrance.HUNG_UP), "start n2 or n3 again"),
+        (Trouble("it closed the connection", FailureKind.HUNG_UP), "start n2 or n3 again"),
         (SILENT, "start n2 or n3 again, or if they run, check whether they are paused or cut off"),
     ],
 )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 
-from raftkv.node.membership.spares import SETTLE_S, Exchange, Standing, next_exchange
+from raftkv.node.membership.spares import SETTLE_S, Exchange, MemberState, next_exchange
 from raftkv.pb.report_pb2 import Gone, Spares, TieBreaker
 from raftkv.raft.types import Membership
 from tests.diagnosis.doctor.reports import NOW, cluster_of, healthy, without
@@ -40,7 +40,7 @@ class Zoned:
             1,
             Membership(voters, learners=everyone - voters),
             {
-                one: Standing(gone_s=60 * (one in down), is_current=one not in down, zone=self.label(one))
+                one: MemberState(gone_s=60 * (one in down), is_current=one not in down, zone=self.label(one))
                 for one in everyone
             },
             voters=self.wanted,

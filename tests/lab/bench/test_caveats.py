@@ -2,11 +2,11 @@ from dataclasses import replace
 
 import pytest
 
-from raftkv.lab.bench.caveats import Strain, generator_limit, missed_endpoints, missed_rate, short_run
+from raftkv.lab.bench.caveats import GeneratorUsage, generator_limit, missed_endpoints, missed_rate, short_run
 from raftkv.lab.bench.tally import Tally
 from tests.lab.bench.test_traffic import PLAN
 
-EASY = Strain(busy_share=0.5, cores=0.5, host_cores=2, host_idle_cores=1.2, lag_s=0.002, behind_s=0)
+EASY = GeneratorUsage(busy_share=0.5, cores=0.5, host_cores=2, host_idle_cores=1.2, lag_s=0.002, behind_s=0)
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.node.health.health import HealthJudge, HealthSample, Severity, Watchdogs
+from raftkv.node.health.health import HealthEvaluator, HealthSample, Severity, Watchdogs
 from raftkv.node.health.watchdogs import DiskSpace, HealthMonitor, poll_interval_s
 from tests.support import eventually
 
@@ -23,7 +23,7 @@ DOGS = Watchdogs(fsync_s=0.3, apply_s=1.0, loop_s=0.25, disk_free_bytes=1000, re
     ],
 )
 def test_each_problem_alone_makes_a_node_unhealthy(signs: HealthSample, severity: Severity, reason: str) -> None:
-    health = HealthJudge(DOGS).observe(signs, 1.0)
+    health = HealthEvaluator(DOGS).observe(signs, 1.0)
 
     assert (health.severity, health.reasons) == (severity, (reason,))
 
@@ -32,11 +32,11 @@ def test_each_problem_alone_makes_a_node_unhealthy(signs: HealthSample, severity
     "signs", [HealthSample(), HealthSample(log_write_s=0.3, apply_wait_s=1.0, loop_lag_s=0.2, disk_free_bytes=1000)]
 )
 def test_a_node_below_all_thresholds_is_healthy(signs: HealthSample) -> None:
-    assert HealthJudge(DOGS).observe(signs, 1.0).severity is Severity.WELL
+    assert HealthEvaluator(DOGS).observe(signs, 1.0).severity is Severity.WELL
 
 
 def test_a_disabled_check_reports_nothing() -> None:
-    watch = HealthJudge(Watchdogs(fsync_s=0, apply_s=0, loop_s=0, disk_free_bytes=0))
+    watch = HealthEvaluator(Watchdogs(fsync_s=0, apply_s=0, loop_s=0, disk_free_bytes=0))
     for now in range(10):
         health = watch.observe(HealthSample(log_write_s=9, apply_wait_s=9, loop_lag_s=9, disk_free_bytes=0), now)
 
@@ -44,7 +44,7 @@ def test_a_disabled_check_reports_nothing() -> None:
 
 
 def test_a_single_late_tick_does_not_count() -> None:
-    watch = HealthJudge(DOGS)
+    watch = HealthEvaluator(DOGS)
     late = HealthSample(loop_lag_s=0.3)
     assert [watch.observe(late, now).severity for now in (0.0, 6.0, 12.0)] == [Severity.WELL] * 3
 
@@ -52,7 +52,7 @@ def test_a_single_late_tick_does_not_count() -> None:
 
 
 def test_the_worst_problem_determines_the_severity() -> None:
-    health = HealthJudge(DOGS).observe(HealthSample(log_write_s=1.0, disk_free_bytes=0), 0.0)
+    health = HealthEvaluator(DOGS).observe(HealthSample(log_write_s=1.0, disk_free_bytes=0), 0.0)
 
     assert health.severity is Severity.FULL
     assert health.reasons == ("0 MiB are free on the disk", "the disk has not responded for 1.00 s")
@@ -60,7 +60,7 @@ def test_the_worst_problem_determines_the_severity() -> None:
 
 def test_a_node_recovers_after_a_time_without_problems() -> None:
     """A disk that comes and goes must not move leadership back and forth."""
-    watch = HealthJudge(DOGS)
+    watch = HealthEvaluator(DOGS)
     watch.observe(HealthSample(log_write_s=1.0), 0.0)
     assert watch.observe(HealthSample(), 9.0).severity is Severity.STUCK
     watch.observe(HealthSample(log_write_s=0.4), 9.5)
@@ -70,7 +70,7 @@ def test_a_node_recovers_after_a_time_without_problems() -> None:
 
 
 def test_severity_does_not_decrease_before_recovery() -> None:
-    watch = HealthJudge(DOGS)
+    watch = HealthEvaluator(DOGS)
     watch.observe(HealthSample(disk_free_bytes=0), 0.0)
 
     assert watch.observe(HealthSample(disk_free_bytes=5000, log_write_s=1.0), 1.0).severity is Severity.FULL

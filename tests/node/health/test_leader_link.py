@@ -5,7 +5,7 @@ import itertools
 
 import pytest
 
-from raftkv.node.health.leader_link import TRIAL_SHARE, TRUCE_S, LeaderLink
+from raftkv.node.health.leader_link import GRACE_S, TRIAL_SHARE, LeaderLink
 from tests.node.support import new_raft
 
 TICK_S = 0.01
@@ -100,11 +100,11 @@ def test_leaders_stay_longer_and_longer_if_replacing_them_does_not_help():
     network, times_s = Links(leader_s=0.6), []
 
     for leader in (2, 3, 2, 3):
-        assert network.objects_within(5 * TRUCE_S, leader=leader)
+        assert network.objects_within(5 * GRACE_S, leader=leader)
         network.link.replaced()
         times_s.append(network.now_s)
 
-    assert [round((later - earlier) / TRUCE_S) for earlier, later in itertools.pairwise(times_s)] == [1, 2, 4]
+    assert [round((later - earlier) / GRACE_S) for earlier, later in itertools.pairwise(times_s)] == [1, 2, 4]
 
 
 def test_a_voter_that_has_lost_its_leader_objects_without_requests():

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.node.health.health import HealthJudge, HealthSample, Severity, Watchdogs
+from raftkv.node.health.health import HealthEvaluator, HealthSample, Severity, Watchdogs
 from raftkv.node.health.peer_loads import PeerLoads
 from raftkv.transport.events import PeerLoad
 from tests.node.support import STILL, cluster, new_raft, peers_after
@@ -47,11 +47,11 @@ def test_a_load_is_sent_only_while_the_node_is_busy_and_once_afterwards() -> Non
 
 
 def test_the_longest_stall_counts_for_the_recovery_time() -> None:
-    judge = HealthJudge(Watchdogs(fsync_s=0.5, recovery_s=10.0))
-    judge.observe(HealthSample(log_write_s=1.0), 0.0)
+    evaluator = HealthEvaluator(Watchdogs(fsync_s=0.5, recovery_s=10.0))
+    evaluator.observe(HealthSample(log_write_s=1.0), 0.0)
 
-    judge.observe(HealthSample(log_write_s=0.25), 9.0)
-    assert (judge.strain, judge.recent_strain) == (0.5, 2.0)
+    evaluator.observe(HealthSample(log_write_s=0.25), 9.0)
+    assert (evaluator.strain, evaluator.recent_strain) == (0.5, 2.0)
 
-    judge.observe(HealthSample(), 11.0)
-    assert judge.recent_strain == 0.5
+    evaluator.observe(HealthSample(), 11.0)
+    assert evaluator.recent_strain == 0.5

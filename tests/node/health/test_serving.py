@@ -3,15 +3,15 @@
 import pytest
 
 from raftkv.errors import NO_LEADER
-from raftkv.node.health.serving import ISOLATED, NO_QUORUM, Serving, Trouble
+from raftkv.node.health.serving import ISOLATED, NO_QUORUM, Impairment, Serving
 
 DISK = "its disk does not respond"
 
 
 def after(seconds, reason, *, timeout_s=0.3):
     serving = Serving(timeout_s=timeout_s)
-    serving.tick(0.0, Trouble(), has_leader=True)
-    serving.tick(seconds, Trouble(reason, seconds), has_leader=reason == DISK)
+    serving.tick(0.0, Impairment(), has_leader=True)
+    serving.tick(seconds, Impairment(reason, seconds), has_leader=reason == DISK)
     return serving
 
 
@@ -38,8 +38,8 @@ def test_a_lasting_fault_refuses_requests_and_streams(reason, text):
 def test_a_refusal_lasts_until_its_cause_has_ended():
     serving, states = after(4, DISK), []
 
-    for trouble in (Trouble(DISK, 0.6), Trouble(), Trouble(DISK, 2)):
-        serving.tick(0.1, trouble, has_leader=True)
+    for impairment in (Impairment(DISK, 0.6), Impairment(), Impairment(DISK, 2)):
+        serving.tick(0.1, impairment, has_leader=True)
         states.append(serving.is_serving)
 
     assert states == [False, True, True]
@@ -66,7 +66,7 @@ def test_balancers_are_sent_away_during_a_long_defragmentation_but_nothing_is_re
 
     for is_defragmenting in (True, True, False, True):
         serving.is_defragmenting = is_defragmenting
-        serving.tick(0.6, Trouble(), has_leader=True)
+        serving.tick(0.6, Impairment(), has_leader=True)
         states.append((serving.is_serving, serving.refusal))
 
     assert states == [(True, ""), (False, ""), (True, ""), (True, "")]

@@ -8,15 +8,15 @@ from functools import partial
 
 import pytest
 
-from raftkv.node.membership.spares import SETTLE_S, STEADY_S, Exchange, Standing, next_exchange
+from raftkv.node.membership.spares import SETTLE_S, STEADY_S, Exchange, MemberState, next_exchange
 from raftkv.raft.types import Membership
 
 LEADER = 1
-READY = Standing(is_current=True)
+READY = MemberState(is_current=True)
 
 
-def away(seconds: float) -> Standing:
-    return Standing(gone_s=seconds)
+def away(seconds: float) -> MemberState:
+    return MemberState(gone_s=seconds)
 
 
 def members(voters: set[int], spares: set[int] = frozenset()) -> Membership:  # type: ignore[assignment]
@@ -25,7 +25,7 @@ def members(voters: set[int], spares: set[int] = frozenset()) -> Membership:  # 
 
 def planned(
     membership: Membership,
-    others: Mapping[int, Standing] | None = None,
+    others: Mapping[int, MemberState] | None = None,
     *,
     voters: int = 3,
     replace_after_s: float = 10.0,
@@ -34,11 +34,11 @@ def planned(
     has_tie_breaker: bool = False,
 ) -> Exchange | None:
     """The next change, if all members are ready except `others`."""
-    standings = dict.fromkeys(membership.members, READY) | dict(others or {})
+    member_states = dict.fromkeys(membership.members, READY) | dict(others or {})
     return next_exchange(
         LEADER,
         membership,
-        standings,
+        member_states,
         voters=voters,
         replace_after_s=replace_after_s,
         recent_voters=recent_voters or {},
@@ -68,15 +68,15 @@ def test_nothing_is_replaced_without_a_number_of_voters_or_with_replacement_turn
 
 
 def test_a_spare_that_lags_or_does_not_answer_replaces_nobody() -> None:
-    assert planned(members({1, 2, 3}, {4, 5}), {3: away(99), 4: Standing(), 5: away(1)}) is None
+    assert planned(members({1, 2, 3}, {4, 5}), {3: away(99), 4: MemberState(), 5: away(1)}) is None
 
 
 def test_the_spare_in_the_emptiest_zone_replaces_a_lost_voter() -> None:
     zones = {1: "a", 2: "b", 3: "c", 4: "a", 5: "b", 6: "c"}
-    standings = {node: Standing(is_current=True, zone=zone) for node, zone in zones.items()}
-    standings[3] = Standing(gone_s=99, zone="c")
+    member_states = {node: MemberState(is_current=True, zone=zone) for node, zone in zones.items()}
+    member_states[3] = MemberState(gone_s=99, zone="c")
 
-    assert planned(members({1, 2, 3}, {4, 5, 6}), standings) == exchange({6}, {3})
+    assert planned(members({1, 2, 3}, {4, 5, 6}), member_states) == exchange({6}, {3})
 
 
 def test_missing_voters_are_filled_with_spares_at_once() -> None:
@@ -117,10 +117,12 @@ def test_nothing_changes_during_another_change() -> None:
     assert planned(joint) is None
 
 
-def two_sites(*gone: int) -> dict[int, Standing]:
+def two_sites(*gone: int) -> dict[int, MemberState]:
     """Members 1 and 2 at one site, 3 and 4 at the other."""
     return {
-        node: Standing(zone="west" if node < 3 else "east", is_current=node not in gone, gone_s=99.0 * (node in gone))
+        node: MemberState(
+            zone="west" if node < 3 else "east", is_current=node not in gone, gone_s=99.0 * (node in gone)
+        )
         for node in (1, 2, 3, 4)
     }
 
@@ -147,10 +149,10 @@ def test_the_spare_of_a_site_votes_after_the_other_site_was_lost() -> None:
     assert planned(members({1}, {2, 3, 4}), two_sites(3, 4), voters=4, has_tie_breaker=True) == exchange({2}, set())
 
 
-def in_zones(zones: str, *gone: int) -> dict[int, Standing]:
+def in_zones(zones: str, *gone: int) -> dict[int, MemberState]:
     """Members 1, 2, 3, ... in the given zones; `?` stands for an unknown zone."""
     return {
-        node: Standing(zone=zone.strip("?"), is_current=node not in gone, gone_s=99.0 * (node in gone))
+        node: MemberState(zone=zone.strip("?"), is_current=node not in gone, gone_s=99.0 * (node in gone))
         for node, zone in enumerate(zones, 1)
     }
 
@@ -181,9 +183,9 @@ def test_two_sites_shrink_equally_if_the_zone_of_the_missing_voter_is_unknown() 
 
 
 def test_two_sites_shrink_equally_if_the_zone_of_a_missing_spare_is_unknown() -> None:
-    standings = in_zones("aabb?", 4, 5)
+    member_states = in_zones("aabb?", 4, 5)
 
-    assert planned(members({1, 2, 3, 4}, {5}), standings, voters=4, has_tie_breaker=True) == exchange(set(), {2, 4})
+    assert planned(members({1, 2, 3, 4}, {5}), member_states, voters=4, has_tie_breaker=True) == exchange(set(), {2, 4})
 
 
 def test_a_missing_voter_of_an_unknown_zone_shrinks_three_voters_only_by_itself() -> None:
@@ -222,8 +224,8 @@ def test_unequal_sites_become_equal_only_with_a_tie_breaker() -> None:
     assert planned(members({1, 2, 3}), in_zones("aab"), voters=3, has_tie_breaker=True) == exchange(set(), {2})
 
 
-def but(standings, node, **fields):
-    return standings | {node: replace(standings[node], **fields)}
+def but(member_states, node, **fields):
+    return member_states | {node: replace(member_states[node], **fields)}
 
 
 @pytest.mark.parametrize(
@@ -285,9 +287,9 @@ def test_no_working_voter_steps_back_for_a_quorum_that_lags():
 
 @pytest.mark.parametrize(("lacking", "change"), [(1, None), (3, None), (2, exchange(set(), {2}))])
 def test_three_voters_become_a_pair_only_if_both_can_read_the_tie_breaker(lacking, change):
-    standings = but(in_zones("aab"), lacking, lacks_tie_breaker=True)
+    member_states = but(in_zones("aab"), lacking, lacks_tie_breaker=True)
 
-    assert planned(members({1, 2, 3}), standings, has_tie_breaker=True) == change
+    assert planned(members({1, 2, 3}), member_states, has_tie_breaker=True) == change
 
 
 @pytest.mark.parametrize("zones", ["abcaa", "ab?aa"], ids=["its zone is known", "the leader has restarted"])

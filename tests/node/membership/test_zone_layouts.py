@@ -8,7 +8,7 @@ from itertools import combinations_with_replacement, product
 
 import pytest
 
-from raftkv.node.membership.spares import SETTLE_S, Standing, next_exchange
+from raftkv.node.membership.spares import SETTLE_S, MemberState, next_exchange
 from raftkv.raft.types import Membership
 from tests.zone_oracle import is_safe, largest_safe_count
 
@@ -43,7 +43,7 @@ class State:
         exchange = next_exchange(
             leader,
             Membership(voters=self.voters, learners=frozenset(self.zones) - self.voters),
-            {n: Standing(zone=self.zones[n], gone_s=s, is_current=not s) for n, s in self.gone_s.items()},
+            {n: MemberState(zone=self.zones[n], gone_s=s, is_current=not s) for n, s in self.gone_s.items()},
             voters=self.wanted,
             replace_after_s=REPLACE_AFTER_S,
             recent_voters={},

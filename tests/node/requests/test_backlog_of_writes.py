@@ -17,8 +17,8 @@ from tests.support import eventually
 
 def with_queued_writes(this: Member, count: int) -> Requests:
     """Nothing proposes them."""
-    pacer, serving = WriteThrottle(1, 0.0), this.node.serving
-    requests = Requests(this.raft, pacer, serving, incarnation=1, repropose_ticks=100, wake=int, wake_now=int)
+    throttle, serving = WriteThrottle(1, 0.0), this.node.serving
+    requests = Requests(this.raft, throttle, serving, incarnation=1, repropose_ticks=100, wake=int, wake_now=int)
     requests.start(this.applier)
     requests.queue.add(Submission(b"commands", count, asyncio.get_running_loop().create_future()))
     return requests

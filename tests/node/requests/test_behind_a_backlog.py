@@ -8,7 +8,7 @@ from raftkv.node.requests import early_renewals
 from raftkv.node.requests.write_queue import Renewal
 from raftkv.pb.store_pb2 import Command
 from raftkv.raft.messages import ProposeRequest
-from raftkv.state.auth import NOBODY, THE_NODE, Caller
+from raftkv.state.auth import ANONYMOUS, THE_NODE, Caller
 from raftkv.state.auth.caller import ALWAYS_VALID
 from tests.node.support import STILL, TICKING, TIMEOUT_S, cluster, commands, member, settled, submitted
 from tests.state.auth.support import user_changes
@@ -27,7 +27,7 @@ async def apply(this, *several):
     await this.node.submit(commands(*several), len(several), caller=THE_NODE, timeout_s=TIMEOUT_S)
 
 
-def renewing(this, caller=NOBODY):
+def renewing(this, caller=ANONYMOUS):
     """Submit a renewal, and return the dict that gets its early response."""
     early = {}
     renewal = Renewal([LEASE], early.update)
@@ -44,7 +44,7 @@ def tick(this, ticks=1):
 
 @pytest.fixture(autouse=True)
 def no_patience(monkeypatch):
-    monkeypatch.setattr(early_renewals, "PATIENCE_S", 0.0)
+    monkeypatch.setattr(early_renewals, "FIRST_CHECK_S", 0.0)
 
 
 async def test_a_committed_batch_is_not_proposed_again_but_a_lost_one_is(tmp_path):

@@ -12,7 +12,7 @@ from raftkv.node.requests.cost_scheduler import ReadSets
 from raftkv.pb.rpc_pb2 import Compare
 from raftkv.pb.store_pb2 import Command
 from raftkv.server.calls import validation
-from raftkv.state.auth import NOBODY, THE_NODE, Caller
+from raftkv.state.auth import ANONYMOUS, THE_NODE, Caller
 from raftkv.state.auth.caller import ALWAYS_VALID
 from raftkv.state.mvcc import commands as commands_module
 from raftkv.state.mvcc import reading
@@ -68,7 +68,7 @@ class Writer:
         self.only = only
         self.results = {}
 
-    def send(self, connection, *several, timeout_s=TIMEOUT_S, caller=NOBODY, **group):
+    def send(self, connection, *several, timeout_s=TIMEOUT_S, caller=ANONYMOUS, **group):
         by_position = validation.joined([validation.check_built(one, THE_NODE) for one in several]).read_sets or {}
         return self.only.node.submit_then(
             commands(*several),
@@ -192,7 +192,7 @@ LEASED.txn.success[0].request_put.lease = 7
 async def test_a_look_refuses_what_the_state_machine_refuses(
     tmp_path, monkeypatch, command, kind, has_foreign_key, needs_turn
 ):
-    monkeypatch.setattr(cost_scheduler, "UNSEEN_READS_EACH_MAX", 0)
+    monkeypatch.setattr(cost_scheduler, "UNESTIMATED_READS_EACH_MAX", 0)
     changes = [*user_with("bob", (b"a", b"t", kind)), *switching_on()]
     async with writer_at(tmp_path, user_changes=changes) as writer:
         root = Caller("root", ALWAYS_VALID)
@@ -434,7 +434,7 @@ async def test_an_open_window_serves_only_the_txns_that_go_on_as_before(tmp_path
             one.txn.failure[0].request_range.key += b"%03d" % number
             if change == "a swap":
                 one.txn.success.add(request_put={"key": b"guard"})
-            writer.send(str(number), one, caller=Caller(user="other") if change == "a user" else NOBODY)
+            writer.send(str(number), one, caller=Caller(user="other") if change == "a user" else ANONYMOUS)
 
         assert (await writer.rounds())[0] == {"other keys": 6, "a costly one": 2}.get(change, 1)
 

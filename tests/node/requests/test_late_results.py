@@ -16,7 +16,7 @@ def test_a_failed_write_that_is_applied_after_all_has_a_late_result(failure):
     proposals, errors, late = Proposals(7, 3), [], []
     reply = Reply(errors.append, {})
     proposals.submit(Submission(commands(put(b"a")), 1, reply))
-    batch = proposals.next_batch()
+    batch = proposals.next_proposal()
     if failure == "cut off":
         proposals.fail_all(NO_LEADER)
     else:

@@ -58,7 +58,7 @@ async def test_reads_and_writes_on_a_long_link_do_not_wait_for_earlier_ones():
 
     def send():
         added(reads), submitted(writes, b"k")
-        return reads.next_round() is not None, writes.next_batch() is not None
+        return reads.next_round() is not None, writes.next_proposal() is not None
 
     send()
     clock.now += 0.1

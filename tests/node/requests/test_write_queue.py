@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from raftkv.node.requests import write_queue as limits
-from raftkv.node.requests.proposals import BATCHES_IN_FLIGHT_MAX, Proposals
+from raftkv.node.requests.proposals import PROPOSALS_IN_FLIGHT_MAX, Proposals
 from raftkv.node.requests.write_queue import Submission
 
 
@@ -15,7 +15,7 @@ def write(connection: str, *, count: int = 1) -> Submission:
 
 def next_connections(held: Proposals, allowance_bytes: float) -> list[str]:
     held.tick()
-    batch = held.next_batch(allowance_bytes)
+    batch = held.next_proposal(allowance_bytes)
     return [] if batch is None else [submission.connection for submission in batch.submissions]
 
 
@@ -64,7 +64,7 @@ async def test_a_flood_from_many_connections_is_paced() -> None:
 
 async def test_one_batch_is_reserved_for_urgent_writes() -> None:
     held = crowded(*(write("flood") for _ in range(20)))
-    for _ in range(BATCHES_IN_FLIGHT_MAX):
+    for _ in range(PROPOSALS_IN_FLIGHT_MAX):
         next_connections(held, 1)
 
     held.submit(write("renewals"), is_urgent=True)

@@ -9,7 +9,7 @@ import pytest
 
 from raftkv.errors import DataLoss, Unavailable
 from raftkv.pb import rpc_pb2
-from raftkv.server.background.corruption import CorruptionCheck, Hash, binding, suspects
+from raftkv.server.background.corruption import CorruptionCheck, Hash, alarms_to_obey, suspects
 from raftkv.server.background.outvoted import withdraw_while_outvoted
 from raftkv.server.background.revision_check import read_revision
 from raftkv.state.machine.alarms import Alarm
@@ -42,7 +42,9 @@ async def test_a_suspect_serves_again_when_a_quorum_confirms_its_data(tmp_path: 
 
         async def refusing() -> list[int]:
             await check(members, ask)
-            return [number for number, one in members.items() if binding(leader.machine.records.alarms, one.node)]
+            return [
+                number for number, one in members.items() if alarms_to_obey(leader.machine.records.alarms, one.node)
+            ]
 
         assert await refusing() == [1, 2, 3]
         hashes[2] = 7

@@ -4,7 +4,7 @@ import asyncio
 from contextlib import closing
 
 from raftkv.server.background import deleted_keys
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 from tests.node.support import TIMEOUT_S, cluster, commands
 from tests.state.machine.support import apply, delete, open_machine, put
 from tests.support import eventually
@@ -18,10 +18,10 @@ async def test_a_member_scans_its_index_only_after_many_deletions(tmp_path, monk
         finding = asyncio.create_task(deleted_keys.keep_finding_deleted_keys(node, machine))
         writes = [*(put(b"k%02d" % number) for number in range(100)), delete(b"k01", b"l")]
 
-        await node.submit(commands(*writes), len(writes), timeout_s=TIMEOUT_S, caller=NOBODY)
+        await node.submit(commands(*writes), len(writes), timeout_s=TIMEOUT_S, caller=ANONYMOUS)
         await asyncio.sleep(0.05)
         assert machine.inspect(lambda store: store.derived.sparse_ranges.starts) == []
-        await node.submit(commands(delete(b"k00")), 1, timeout_s=TIMEOUT_S, caller=NOBODY)
+        await node.submit(commands(delete(b"k00")), 1, timeout_s=TIMEOUT_S, caller=ANONYMOUS)
 
         await eventually(lambda: machine.deletions_unscanned == 0)
         assert machine.inspect(lambda store: store.derived.sparse_ranges.starts) == [b""]

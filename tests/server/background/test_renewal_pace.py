@@ -5,13 +5,13 @@ from itertools import pairwise
 import pytest
 
 from raftkv.server.background.start_cache import POLL_INTERVAL_S, RenewalPace
-from raftkv.state.mvcc.cache_renewal import Need
+from raftkv.state.mvcc.cache_renewal import RenewalReason
 
 DAY_S = 86_400
 
 
 def renewals(
-    need=Need.OUTDATED,
+    need=RenewalReason.OUTDATED,
     *,
     rank=0,
     member_count=3,
@@ -34,7 +34,7 @@ def renewals(
 
 
 @pytest.mark.parametrize("count", [2, 3, 5, 7])
-@pytest.mark.parametrize("need", Need)
+@pytest.mark.parametrize("need", RenewalReason)
 def test_members_repeat_their_renewals_minutes_apart(need, count):
     members = [renewals(need, rank=rank, member_count=count, cpu_s=1 + 7 * rank)[1:] for rank in range(count)]
 
@@ -50,7 +50,7 @@ def test_a_renewal_follows_three_to_twelve_minutes_after_a_burst_has_begun():
     assert 180 <= min(delays) <= max(delays) <= 720
 
 
-@pytest.mark.parametrize("need", Need)
+@pytest.mark.parametrize("need", RenewalReason)
 @pytest.mark.parametrize("cpu_s", [0.5, 20, 300])
 def test_renewals_of_any_size_take_a_fiftieth_of_a_core(need, cpu_s):
     begun = renewals(need, cpu_s=cpu_s, until_s=DAY_S)
@@ -59,14 +59,14 @@ def test_renewals_of_any_size_take_a_fiftieth_of_a_core(need, cpu_s):
 
 
 def test_missing_caches_are_written_soon_and_one_after_another():
-    assert [renewals(Need.MISSING, rank=rank)[0] for rank in range(3)] == [5, 35, 65]
+    assert [renewals(RenewalReason.MISSING, rank=rank)[0] for rank in range(3)] == [5, 35, 65]
 
 
 def test_a_current_cache_is_not_renewed():
     assert not renewals(None)
 
 
-@pytest.mark.parametrize("need", Need)
+@pytest.mark.parametrize("need", RenewalReason)
 def test_members_renew_only_after_an_hour_of_full_load_and_not_together(need):
     def written(now_s):
         return 7_000 * min(now_s, 3_600)
@@ -76,7 +76,7 @@ def test_members_renew_only_after_an_hour_of_full_load_and_not_together(need):
     assert 3_600 < moments[0] <= moments[1] - 30 <= moments[2] - 60 < 3_600 + 720
 
 
-@pytest.mark.parametrize("need", Need)
+@pytest.mark.parametrize("need", RenewalReason)
 @pytest.mark.parametrize("per_s", [2_100, 20_000])
 def test_a_load_that_never_ends_gets_regular_renewals(need, per_s):
     begun = renewals(need, cpu_s=20, since_s=200, until_s=DAY_S, written=lambda now_s: per_s * now_s)

@@ -8,7 +8,7 @@ import pytest
 
 from raftkv.errors import NO_LEADER, Unavailable
 from raftkv.pb import store_pb2
-from raftkv.server.background.tokens import tell_of_tokens
+from raftkv.server.background.tokens import report_used_tokens
 from raftkv.state.auth import Caller
 from tests.support import eventually
 
@@ -34,7 +34,7 @@ async def test_the_use_of_a_token_is_reported_again_if_there_was_no_leader() -> 
     node, used = Node(), [[b"token"]]
 
     telling = asyncio.create_task(
-        tell_of_tokens(node, lambda: used.pop() if used else [], every_ms=lambda: 10)  # type: ignore[arg-type]
+        report_used_tokens(node, lambda: used.pop() if used else [], every_ms=lambda: 10)  # type: ignore[arg-type]
     )
 
     await eventually(lambda: node.told == [b"token"])
@@ -47,7 +47,7 @@ async def test_a_member_with_a_long_ttl_reports_the_short_tokens_of_others_in_ti
     monkeypatch.setattr("raftkv.server.background.tokens.POLL_INTERVAL_S", 0.01)
     node, intervals_ms = Node(), iter([3_600_000])
 
-    telling = asyncio.create_task(tell_of_tokens(node, lambda: [b"token"], every_ms=lambda: next(intervals_ms, 10)))
+    telling = asyncio.create_task(report_used_tokens(node, lambda: [b"token"], every_ms=lambda: next(intervals_ms, 10)))
 
     await eventually(lambda: node.told)
     telling.cancel()

@@ -7,7 +7,7 @@ import asyncio
 from raftkv.errors import Code, InvalidArgument
 from raftkv.net.listeners.rpc import MethodCounts
 from raftkv.server.calls.call_groups import CallGroups, GroupHandler, refuse
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 
 
 class FakeCall:
@@ -41,7 +41,7 @@ class Echo:
     def call(self, count):
         calls = [FakeCall() for _ in range(count)]
         for number, call in enumerate(calls):
-            self.groups.add(b"%d" % number, 1, call, NOBODY)
+            self.groups.add(b"%d" % number, 1, call, ANONYMOUS)
         return calls
 
 
@@ -91,7 +91,7 @@ async def test_writes_are_grouped_by_connection_while_the_queue_is_crowded():
     for connection in "aba":
         call = FakeCall()
         call.connection_name = connection
-        groups.add(b"put", 1, call, NOBODY)
+        groups.add(b"put", 1, call, ANONYMOUS)
     await settled()
 
     assert [(group.connection, len(group.requests)) for group in seen] == [("a", 2), ("b", 1)]
@@ -102,7 +102,7 @@ async def test_calls_of_a_group_can_be_answered_before_the_others():
     handler = GroupHandler(prepare=lambda request: request, execute=lambda _, respond: responders.append(respond))
     groups = CallGroups(handler, counts, timeout_s=lambda _: 1.0)
     for call in calls:
-        groups.add(b"", 1, call, NOBODY)
+        groups.add(b"", 1, call, ANONYMOUS)
     await settled()
 
     responders[0]([b"a", None, b"c"])

@@ -9,7 +9,7 @@ from raftkv.errors import ResourceExhausted
 from raftkv.pb import rpc_pb2
 from raftkv.server.calls import ranges
 from raftkv.server.calls.long_reads import SCAN_STEPS_AT_ONCE, LongReadLimit
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 from tests.node.support import TIMEOUT_S, cluster, commands
 from tests.state.machine.support import delete, put
 
@@ -27,13 +27,13 @@ def small_steps(monkeypatch):
 async def member_with_keys(path, *, are_deleted):
     async with cluster(path, voters=[1]) as members:
         writes = [put(b"k%04d" % number) for number in range(KEYS)] + [delete(b"k", b"l")] * are_deleted
-        await members[1].node.submit(commands(*writes), len(writes), timeout_s=TIMEOUT_S, caller=NOBODY)
+        await members[1].node.submit(commands(*writes), len(writes), timeout_s=TIMEOUT_S, caller=ANONYMOUS)
         yield members[1].node
 
 
 async def begin_reads(node, count):
     def begin(machine):
-        return [ranges.RangeReading(machine, DESCENDING, NOBODY) for _ in range(count)]
+        return [ranges.RangeReading(machine, DESCENDING, ANONYMOUS) for _ in range(count)]
 
     return await node.read_local(begin, timeout_s=TIMEOUT_S)
 

@@ -11,7 +11,7 @@ from raftkv.errors import ResourceExhausted
 from raftkv.pb import rpc_pb2
 from raftkv.server.calls.long_reads import LongReadLimit
 from raftkv.server.calls.ranges import RangeReading
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 from raftkv.system import memory_budget
 from raftkv.system.memory_budget import MemoryBudget, Room, Use
 from tests.state.machine.support import apply, open_machine, put
@@ -36,7 +36,7 @@ async def test_a_range_that_cannot_fit_is_refused_early(tmp_path, monkeypatch, l
             return read(machine)
 
         node = SimpleNamespace(read_local=read_local, run=lambda work: work(machine))
-        reading = RangeReading(machine, rpc_pb2.RangeRequest(key=b"k", range_end=b"l", limit=limit), NOBODY)
+        reading = RangeReading(machine, rpc_pb2.RangeRequest(key=b"k", range_end=b"l", limit=limit), ANONYMOUS)
         reservation.add(reading.held_bytes)
 
         if limit:

@@ -7,13 +7,13 @@ import pytest
 
 from raftkv.errors import Code, Unavailable
 from raftkv.net.listeners.rpc import MethodCounts
-from raftkv.net.listeners.served import Served
+from raftkv.net.listeners.served import ServedStream
 from raftkv.node.requests.deadlines import Reply
 from raftkv.node.requests.reads import Read, Reads, run_jobs
 from raftkv.pb.fast_parse import LocalKey
 from raftkv.server.calls.call_groups import CALLS_MAX, ReadRequest
 from raftkv.server.calls.read_calls import ReadCalls
-from raftkv.state.auth import NOBODY, Caller
+from raftkv.state.auth import ANONYMOUS, Caller
 from raftkv.state.machine.short_reads import LONG, RANGES_MAX
 from raftkv.state.mvcc.disk_waits import DiskWaits
 from tests.server.calls.test_call_groups import FakeCall
@@ -46,7 +46,7 @@ class Echo:
             self.reads.add(read)
         return read
 
-    def get(self, key, caller=NOBODY, deadline=100.0):
+    def get(self, key, caller=ANONYMOUS, deadline=100.0):
         call = FakeCall()
         call.deadline = deadline
         self.calls.add(key, call, caller)
@@ -118,12 +118,12 @@ async def test_calls_that_need_no_peer_share_an_iteration_of_the_event_loop(vote
     assert len(node.made) == 1
 
 
-class StreamCall(FakeCall, Served):
+class StreamCall(FakeCall, ServedStream):
     def __init__(self):
         self.task, self.is_over, self.deadline = None, False, 100.0
 
 
-def list_keys(node, response, caller=NOBODY):
+def list_keys(node, response, caller=ANONYMOUS):
     node.calls.add(ReadRequest(response, is_local=False, range_count=1), call := StreamCall(), caller)
     return call
 
@@ -164,7 +164,7 @@ async def test_the_event_loop_takes_a_bounded_number_of_ranges_of_all_users():
 async def test_serializable_gets_overtake_a_long_write_but_ranges_do_not(range_count, is_short):
     node = Echo()
 
-    node.calls.add(ReadRequest(b"a", is_local=True, range_count=range_count), StreamCall(), NOBODY)
+    node.calls.add(ReadRequest(b"a", is_local=True, range_count=range_count), StreamCall(), ANONYMOUS)
     await asyncio.sleep(0)
 
     assert [read.is_short for read in node.made] == [is_short]
@@ -175,7 +175,7 @@ async def test_serializable_gets_do_not_wait_with_ranges_that_arrive_beside_them
     node = Echo()
 
     for range_count in range_counts:
-        node.calls.add(ReadRequest(b"a", is_local=True, range_count=range_count), StreamCall(), NOBODY)
+        node.calls.add(ReadRequest(b"a", is_local=True, range_count=range_count), StreamCall(), ANONYMOUS)
     await asyncio.sleep(0)
 
     assert [read.is_short for read in node.made] == [not count for count in range_counts[:2]]

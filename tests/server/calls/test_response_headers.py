@@ -19,7 +19,7 @@ from raftkv.server.calls.read_calls import ReadCalls
 from raftkv.server.calls.responses import submit_group
 from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services.kv import KvService
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 from tests.node.support import put
 from tests.server.calls.test_call_groups import FakeCall
 
@@ -47,7 +47,7 @@ def test_the_last_header_of_a_write_response_is_complete() -> None:
     node = node_with(submit_then=lambda _raw, _count, complete, **_: complete([written]))
     responses: list[Any] = []
 
-    submit_group(node, RequestGroup([validation.check_built(put(b"k"), NOBODY)], NOBODY, 1.0), responses.extend)
+    submit_group(node, RequestGroup([validation.check_built(put(b"k"), ANONYMOUS)], ANONYMOUS, 1.0), responses.extend)
 
     assert [last_header(one) for one in responses] == [COMPLETE]
 
@@ -62,7 +62,7 @@ async def test_the_last_header_of_a_get_response_is_complete() -> None:
         node_with(read_then=read_then), lambda *_: [found], MethodCounts(), short_max=1, timeout_s=lambda _: 1.0
     )
 
-    reads.add(b"key", call := FakeCall(), NOBODY)
+    reads.add(b"key", call := FakeCall(), ANONYMOUS)
 
     assert last_header(call.result) == COMPLETE
 
@@ -81,6 +81,6 @@ async def test_the_last_header_of_a_range_response_is_complete() -> None:
     limits = WriteChecks(request_bytes_max=1 << 20, txn_ops_max=128)
     service = KvService(node_with(read=read, read_local=read), limits, LongReadLimit())
 
-    response = await service.range(rpc_pb2.RangeRequest(key=b"a", range_end=b"b"), Context(NOBODY, 1.0))
+    response = await service.range(rpc_pb2.RangeRequest(key=b"a", range_end=b"b"), Context(ANONYMOUS, 1.0))
 
     assert last_header(whole(response)) == COMPLETE

@@ -12,7 +12,7 @@ from raftkv.pb.txns import Txn
 from raftkv.pb.varint import varint
 from raftkv.server.calls import validation
 from raftkv.server.calls.write_checks import WriteChecks
-from raftkv.state.auth import NOBODY, THE_NODE
+from raftkv.state.auth import ANONYMOUS, THE_NODE
 from raftkv.state.command_table import COMMANDS
 from raftkv.state.machine.plain_puts import plain_puts
 from raftkv.state.mvcc.validate import NESTED_TOO_DEEPLY, TXN_NESTING_MAX
@@ -158,7 +158,7 @@ def test_a_batch_of_the_usual_size_is_not_taken_for_one_in_the_usual_encoding():
 def test_a_service_can_write_the_commands_of_members_only_in_the_name_of_its_member(command):
     assert validation.check_built(command, THE_NODE).data == batch(command)
     with pytest.raises(InvalidArgument, match="cannot write"):
-        validation.check_built(command, NOBODY)
+        validation.check_built(command, ANONYMOUS)
 
 
 def test_only_the_validation_module_submits_commands_of_clients():

@@ -20,7 +20,7 @@ from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit
 from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services.batches import StoreService
 from raftkv.server.services.kv import KvService
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 from tests.server.gates import by_nobody
 from tests.support import eventually
 
@@ -49,7 +49,7 @@ class Store:
             serving=self.serving, submit=self._submit, cluster_id=1, raft=raft, branches=()
         )
         space = SimpleNamespace(
-            is_near=lambda: is_evicting,
+            needs_reservations=lambda: is_evicting,
             try_reserve_small=lambda _: False,
             reserve_small=self._wait,
             wait_for_room=self._wait,
@@ -214,6 +214,6 @@ async def test_the_node_gets_the_reach_and_the_connection_of_each_deletion_in_a_
     prepared = [handler.prepare(one.delete_range) for one in (DELETION, RANGE_DELETION)]
     calls = [SimpleNamespace(connection_name=name) for name in "ab"]
 
-    handler.execute(RequestGroup(prepared, NOBODY, TIMEOUT_S, calls=calls), lambda _: None)
+    handler.execute(RequestGroup(prepared, ANONYMOUS, TIMEOUT_S, calls=calls), lambda _: None)
 
     assert (given[0].by_position, given[0].connection_of(1)) == ({1: Deletion(b"a", b"b", False)}, "b")

@@ -10,7 +10,7 @@ from raftkv.pb import store_pb2
 from raftkv.server.calls.responses import submit_command
 from raftkv.server.queues import idle_workers
 from raftkv.server.services.watch import WatchService
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 from raftkv.state.watch import WatchLimits
 from tests.node.support import member
 from tests.server.gates import by_nobody
@@ -22,7 +22,7 @@ class Waiting:
     def __init__(self, node, users):
         self.node = node
         self.watches = WatchService(
-            node, WatchLimits(), users=lambda: users, who=lambda _: NOBODY, progress_interval_s=600
+            node, WatchLimits(), users=lambda: users, who=lambda _: ANONYMOUS, progress_interval_s=600
         )
         self.service = idle_workers.IdleWorkers(node, self.watches, timeout_s=WAIT_S)
         self.calls = []
@@ -79,7 +79,7 @@ async def test_the_next_worker_is_woken_if_a_woken_one_claims_nothing(tmp_path):
 
 
 async def test_the_workers_of_a_failed_host_are_passed_over_in_a_few_rounds(tmp_path, monkeypatch):
-    wake, rounds = idle_workers._Room._wake, []
+    wake, rounds = idle_workers._QueueWaiters._wake, []
 
     def counted_wake(room):
         before = len(room._waiters)
@@ -87,7 +87,7 @@ async def test_the_workers_of_a_failed_host_are_passed_over_in_a_few_rounds(tmp_
         rounds.append(before - len(room._waiters))
         return again_at
 
-    monkeypatch.setattr(idle_workers._Room, "_wake", counted_wake)
+    monkeypatch.setattr(idle_workers._QueueWaiters, "_wake", counted_wake)
     monkeypatch.setattr(idle_workers, "CLAIM_S", 0.01)
     async with waiting_at(tmp_path) as waiting:
         await waiting.add(63)

@@ -11,14 +11,14 @@ import pytest
 
 from raftkv.client import limits as of_clients
 from raftkv.errors import BATCH_ANSWERS_TOO_LARGE, Code, ConfigError, InvalidArgument, Outcome
-from raftkv.node.requests.proposals import BATCH_COMMANDS_MAX
+from raftkv.node.requests.proposals import PROPOSAL_COMMANDS_MAX
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
 from raftkv.server.calls.long_reads import LongReadLimit
 from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services import batches as of_batches
 from raftkv.server.services.batches import StoreService
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 from tests.node.support import TIMEOUT_S, Member, commands, member
 from tests.server.gates import by_nobody
 from tests.state.machine.support import compact, put
@@ -91,7 +91,7 @@ async def test_a_batch_of_too_many_commands_is_refused_as_a_whole(
     last_index, revision = leader.raft.last_index, leader.machine.revision
 
     with pytest.raises(InvalidArgument, match="too many commands in one batch: more than 4096") as refused:
-        await ask(store, *[command] * (BATCH_COMMANDS_MAX + 1))
+        await ask(store, *[command] * (PROPOSAL_COMMANDS_MAX + 1))
 
     assert refused.value.outcome is Outcome.NOT_APPLIED
     assert (leader.raft.last_index, leader.machine.revision) == (last_index, revision)
@@ -100,19 +100,19 @@ async def test_a_batch_of_too_many_commands_is_refused_as_a_whole(
 async def test_a_batch_with_the_maximum_number_of_commands_is_executed(leader: Member, store: StoreService) -> None:
     revision = leader.machine.revision
 
-    answers = await ask(store, *[put(b"k")] * BATCH_COMMANDS_MAX)
+    answers = await ask(store, *[put(b"k")] * PROPOSAL_COMMANDS_MAX)
 
     assert [answer.put.header.revision for answer in answers] == list(
-        range(revision + 1, revision + 1 + BATCH_COMMANDS_MAX)
+        range(revision + 1, revision + 1 + PROPOSAL_COMMANDS_MAX)
     )
 
 
 def test_client_limits_cannot_exceed_those_of_the_server() -> None:
-    assert of_clients.OPERATIONS_MAX == BATCH_COMMANDS_MAX
-    of_clients.Limits(operations_max=BATCH_COMMANDS_MAX)
+    assert of_clients.OPERATIONS_MAX == PROPOSAL_COMMANDS_MAX
+    of_clients.Limits(operations_max=PROPOSAL_COMMANDS_MAX)
 
     with pytest.raises(ConfigError, match=r"operations_max is 4097; a server takes 4096 at most"):
-        of_clients.Limits(operations_max=BATCH_COMMANDS_MAX + 1)
+        of_clients.Limits(operations_max=PROPOSAL_COMMANDS_MAX + 1)
 
 
 # Answers
@@ -155,7 +155,7 @@ async def test_a_long_range_that_does_not_fit_releases_its_revision(
     assert long.failure.message == last.failure.message == BATCH_ANSWERS_TOO_LARGE
     await leader.put(b"k00")
     revision = leader.machine.revision
-    await leader.node.submit(commands(compact(revision)), 1, caller=NOBODY, timeout_s=TIMEOUT_S)
+    await leader.node.submit(commands(compact(revision)), 1, caller=ANONYMOUS, timeout_s=TIMEOUT_S)
     while leader.machine.upkeep.do_some():
         pass
     assert leader.machine.swept_revision == revision

@@ -17,7 +17,7 @@ from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services.lease import REQUESTS_WAITING_MAX, STREAMS_PER_CONNECTION_MAX, LeaseService
 from raftkv.server.services.renewals import Renewals
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 from tests.node.support import member, settled
 from tests.server.beside_etcd import Beside, delete_op, put_op
 from tests.server.calls_counted import calls_in_flight
@@ -255,7 +255,7 @@ async def test_simultaneous_renewals_of_a_lease_share_log_entries(tmp_path: Path
         renewals = Renewals(only.node, timeout_s=10.0, on_late=lambda: None)
         before = only.node.raft.commit_index
 
-        answers = [await answer for answer in [renewals.renew(7, NOBODY) for _ in range(300)]]
+        answers = [await answer for answer in [renewals.renew(7, ANONYMOUS) for _ in range(300)]]
 
         assert {rpc_pb2.LeaseKeepAliveResponse.FromString(answer).ID for answer in answers} == {7}
         assert only.node.raft.commit_index - before <= 2

@@ -18,7 +18,7 @@ from raftkv.server.calls.context import Context
 from raftkv.server.calls.long_reads import LongReadLimit
 from raftkv.server.calls.responses import header
 from raftkv.server.services.range_stream import RangeStreamService
-from raftkv.state.auth import NOBODY, THE_NODE, Caller
+from raftkv.state.auth import ANONYMOUS, THE_NODE, Caller
 from tests.node.support import TIMEOUT_S, Member, commands, member
 from tests.server.grpc_api import Api
 from tests.server.process import Serving
@@ -49,7 +49,7 @@ async def fill(one: Member, *, keys: int, value_bytes: int) -> None:
         )
 
 
-def stream(one: Member, request: rpc.RangeRequest, caller: Caller = NOBODY) -> AsyncGenerator[bytes, None]:
+def stream(one: Member, request: rpc.RangeRequest, caller: Caller = ANONYMOUS) -> AsyncGenerator[bytes, None]:
     copy = rpc.RangeRequest.FromString(request.SerializeToString())
     return RangeStreamService(one.node, LongReadLimit()).range_stream(copy, Context(caller, TIMEOUT_S))
 

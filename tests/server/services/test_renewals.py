@@ -11,7 +11,7 @@ import pytest
 from raftkv.raft import RoleName
 from raftkv.raft.types import NO_NODE
 from raftkv.server.services import renewals
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 
 
 @pytest.mark.parametrize(
@@ -23,7 +23,7 @@ async def test_a_renewal_leaves_only_a_member_that_has_missed_an_election(monkey
     timers, late = [], []
     node = SimpleNamespace(
         raft=SimpleNamespace(leader=NO_NODE, role=role, is_cut_off=is_cut_off),
-        load=SimpleNamespace(waits=SimpleNamespace(patience_s=math.inf)),
+        load=SimpleNamespace(waits=SimpleNamespace(tolerated_wait_s=math.inf)),
         leader_changes=1,
         submit_then=lambda *_, **__: None,
     )
@@ -36,7 +36,7 @@ async def test_a_renewal_leaves_only_a_member_that_has_missed_an_election(monkey
 
     with monkeypatch.context() as patch:
         patch.setattr(asyncio.get_running_loop(), "call_later", lambda _, *call: timers.append(call))
-        renewals.Renewals(node, timeout_s=10.0, on_late=lambda: late.append(True)).renew(1, NOBODY)
+        renewals.Renewals(node, timeout_s=10.0, on_late=lambda: late.append(True)).renew(1, ANONYMOUS)
         await asyncio.sleep(0)
 
         assert not is_late_after(2)

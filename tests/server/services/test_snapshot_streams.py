@@ -17,7 +17,7 @@ from raftkv.errors import TIMED_OUT, DeadlineExceeded, DiskFullError, FailedPrec
 from raftkv.pb import rpc_pb2
 from raftkv.server.services import snapshots
 from raftkv.server.services.snapshots import STREAMS_MAX, SnapshotStreams
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 from raftkv.state.machine.restoring import snapshot_status
 from tests.node.support import commands, member
 from tests.state.machine.support import put
@@ -89,7 +89,7 @@ async def test_a_snapshot_is_served_without_disk_space_for_a_copy(
     async with member(tmp_path) as one:
         one.campaign()
         await one.leads()
-        await one.node.submit(commands(put(b"k", os.urandom(2_000_000))), 1, caller=NOBODY, timeout_s=WAIT_S)
+        await one.node.submit(commands(put(b"k", os.urandom(2_000_000))), 1, caller=ANONYMOUS, timeout_s=WAIT_S)
         streams = SnapshotStreams(one.node, tmp_path)
 
         async with aclosing(streams.snapshot(rpc_pb2.SnapshotRequest())) as pieces:

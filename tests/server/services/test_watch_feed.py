@@ -88,7 +88,7 @@ async def test_the_watch_feed_reads_every_change_once_when_the_event_loop_is_slo
     rng = random.Random(seed)
     store = Store(tmp_path, map_bytes=1 << 20)
     hub, node = Hub(LIMITS, header), Node(Machine(store))
-    feed = WatchFeed(node, hub, LIMITS, give_at_once=lambda _: False, on_work=lambda: None, on_users=lambda: None)  # type: ignore[arg-type]
+    feed = WatchFeed(node, hub, LIMITS, deliver_if_small=lambda _: False, on_work=lambda: None, on_users=lambda: None)  # type: ignore[arg-type]
     client: Client = Driver(store, LIMITS).open()
     feed.start()
     starts: list[int] = []

@@ -15,7 +15,7 @@ from raftkv.server.calls import validation
 from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.profiles import profile_of
 from raftkv.server.space.keeper import SpaceKeeper
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 from tests.server.gates import by_nobody
 from tests.server.profiles import profiles_of
 
@@ -104,7 +104,7 @@ async def test_if_room_comes_too_late_only_what_a_full_store_accepts_passes(
 
     with pytest.raises(ResourceExhausted) if is_refused else nullcontext():
         await limits.check_space(
-            None, validation.check_built(store_pb2.Command(**{operation: message}), NOBODY), by_nobody(0.01)
+            None, validation.check_built(store_pb2.Command(**{operation: message}), ANONYMOUS), by_nobody(0.01)
         )
 
 

@@ -78,7 +78,7 @@ def test_a_probe_of_raftkv_creates_no_revision_and_finds_a_login_that_may_only_r
     auth("AuthEnable")
     (tmp_path / "login").write_text("reader:secret")
 
-    with closing(EtcdKey([endpoint], "record", login_file=tmp_path / "login").twin()) as place:
+    with closing(EtcdKey([endpoint], "record", login_file=tmp_path / "login").with_own_connection()) as place:
         assert place.read().data == b"record"
         with pytest.raises(Unavailable, match="permission denied"):
             place.check_writable()

@@ -165,10 +165,10 @@ async def test_a_place_that_hangs_does_not_block_the_event_loop_or_the_end() -> 
         def write(self, data: bytes, version: str | None) -> str | None:
             raise AssertionError("nothing is written")
 
-        def has_neighbour(self, prefix: str) -> bool:
+        def has_record_with_prefix(self, prefix: str) -> bool:
             return False
 
-        def twin(self):
+        def with_own_connection(self):
             return self
 
         def close(self) -> None:

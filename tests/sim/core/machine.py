@@ -24,7 +24,7 @@ class Image:
 
 
 @dataclass(frozen=True, slots=True)
-class AppliedBatch:
+class AppliedProposal:
     origin: int
     incarnation: int
     sequence: int
@@ -55,7 +55,7 @@ class Machine:
     def membership(self) -> Membership:
         return self.meta.membership
 
-    def apply(self, entry: Entry) -> AppliedBatch | None:
+    def apply(self, entry: Entry) -> AppliedProposal | None:
         """Apply an entry. Returns its batch if that took effect."""
         if entry.index != self.meta.index + 1:
             raise Violation("applied in order", f"{entry} after {self.meta.index}: skipped or applied twice")
@@ -65,7 +65,7 @@ class Machine:
         if entry.kind is EntryKind.COMMANDS:
             message = store_pb2.CommandBatch.FromString(entry.data)
             if self.origins.accept(message.origin, message.incarnation, message.sequence, message.settled_below):
-                batch = AppliedBatch(message.origin, message.incarnation, message.sequence, len(message.commands))
+                batch = AppliedProposal(message.origin, message.incarnation, message.sequence, len(message.commands))
                 self._checkers.executed(batch.origin, batch.incarnation, batch.sequence, entry)
         self.chain = hash((self.chain, entry.index, entry.term, entry.data, batch is None))
         self._checkers.state(entry.index, self.chain)

@@ -350,9 +350,9 @@ class Member:
     def _pump(self) -> None:
         if self._is_leader_awaited or self.raft.leader == NO_NODE:
             return
-        while (batch := self.proposals.next_batch()) is not None:
+        while (batch := self.proposals.next_proposal()) is not None:
             try:
-                self.raft.propose([batch.proposal])
+                self.raft.propose([batch.payload])
             except ProposalDropped:
                 self.proposals.put_back(batch)
                 self._is_leader_awaited = True
@@ -371,7 +371,7 @@ class Member:
             return
         try:
             for batch in self.proposals.unresolved():
-                self.raft.propose([batch.proposal])
+                self.raft.propose([batch.payload])
         except ProposalDropped:
             self._is_leader_awaited = self._is_cut_short = True
             self._retry_timer.refused()

@@ -88,7 +88,7 @@ class Client:
     async def _watch(self, revision: int) -> None:
         create = rpc_pb2.WatchCreateRequest(key=self._name + b"/", range_end=self._name + b"0", start_revision=revision)
         call, seen = self._channel.begin(paths.WATCH, metadata=self._rng.choice(HEADERS)), []
-        call.say(rpc_pb2.WatchRequest(create_request=create).SerializeToString())
+        call.send_message(rpc_pb2.WatchRequest(create_request=create).SerializeToString())
         try:
             while self._name + b"/last" not in seen:
                 raw = await call.read()
@@ -115,7 +115,7 @@ class Client:
     async def _renew_on_one_stream(self, lease: int, limit: asyncio.Timeout) -> None:
         call = self._channel.begin(paths.LEASE_KEEP_ALIVE, metadata=REQUIRE_LEADER)
         while call.end is None:
-            call.say(rpc_pb2.LeaseKeepAliveRequest(ID=lease).SerializeToString())
+            call.send_message(rpc_pb2.LeaseKeepAliveRequest(ID=lease).SerializeToString())
             if (raw := await call.read()) is None:
                 return
             if rpc_pb2.LeaseKeepAliveResponse.FromString(raw).TTL <= 0:

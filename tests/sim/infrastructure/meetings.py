@@ -6,7 +6,7 @@ import asyncio
 from dataclasses import replace
 
 from raftkv.offline.restoring import restore
-from raftkv.server.history_conflicts import HOMELESS_S
+from raftkv.server.history_conflicts import LEADERLESS_MAX_S
 from raftkv.server.lineage_guard import ANNOUNCE_S
 from tests.sim.checkers import Violation
 from tests.sim.infrastructure.checks import NOTICE_S, committed_keys
@@ -37,7 +37,7 @@ async def a_stale_name_leads_to_a_copy_of_the_cluster(cluster: Cluster) -> None:
     pod.start()
     running = {host: host.program for host in (*cluster.hosts, *staging.hosts) if host is not gone}
 
-    await asyncio.sleep(HOMELESS_S + 2.0)
+    await asyncio.sleep(LEADERLESS_MAX_S + 2.0)
 
     if ended := [host.address for host, program in running.items() if host.program is not program]:
         raise Violation("a quorum never stops for another quorum", ", ".join(ended))
@@ -109,7 +109,7 @@ async def the_removed_members_return_after_a_recovery(cluster: Cluster) -> None:
         if len(removed) > 1 and rng.random() < 0.8:
             while not any(host.node and host.node.raft.leader for host in removed):  # noqa: ASYNC110
                 await asyncio.sleep(0.5)
-        await pause(cluster, HOMELESS_S)
+        await pause(cluster, LEADERLESS_MAX_S)
         keys = {host: committed_keys(cluster.disks.copy(host.disk)) for host in removed}
 
     await asyncio.sleep(NOTICE_S)
@@ -143,7 +143,7 @@ async def a_stale_name_leads_to_a_forced_copy(cluster: Cluster) -> None:
         await pause(cluster)
         copied.start()
 
-    await asyncio.sleep(HOMELESS_S + 2.0)
+    await asyncio.sleep(LEADERLESS_MAX_S + 2.0)
 
     if ended := [host.address for host, program in running.items() if host.program is not program]:
         raise Violation("a quorum never stops for a copy", ", ".join(ended))

@@ -230,12 +230,12 @@ def on_hardware(network: ShapedNetwork, records: Records, looked_at: Callable[..
 
     count_applied = WriteThrottle.applied
 
-    def applied(pacer: WriteThrottle, size_bytes: int, _took_s: float) -> None:
+    def applied(throttle: WriteThrottle, size_bytes: int, _took_s: float) -> None:
         """A job runs at one moment, so the time for its entries delays the next one."""
         here = network.here
         if took_s := size_bytes / here.apply_bytes_per_s:
             here.state_hangs_until = max(here.state_hangs_until, network.time()) + took_s
-        count_applied(pacer, size_bytes, took_s)
+        count_applied(throttle, size_bytes, took_s)
 
     replaced = [
         # The first three are the originals, which `faked` replaces.

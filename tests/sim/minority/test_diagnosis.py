@@ -14,7 +14,7 @@ import pytest
 from raftkv.diagnosis.doctor.cluster import Answer, Trouble, ask_again_at, assembled
 from raftkv.diagnosis.doctor.summary import summary
 from raftkv.errors import PeerError
-from raftkv.net.hindrance import hindrance_of
+from raftkv.net.hindrance import failure_kind_of
 from raftkv.node.health.flight_record import FlightRecord
 from raftkv.pb import paths, report_pb2
 from raftkv.pb.services import method_at
@@ -100,7 +100,7 @@ class Scene:
         try:
             answer = await call_method(f"{name}:2379", method_at(paths.NODE_REPORT), request, timeout_s=2.0)
         except PeerError as error:
-            return Trouble(str(error), hindrance_of(error), asked_at)
+            return Trouble(str(error), failure_kind_of(error), asked_at)
         return Answer(report=answer, asked_at=asked_at, answered_at=time.time())
 
 

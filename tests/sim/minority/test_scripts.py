@@ -12,7 +12,7 @@ from raftkv.node.membership.transfer import hand_over
 from raftkv.node.requests.requests import HELD_READS_MAX
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.server.gateway.probes import Probes
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 from tests.sim.infrastructure.cluster import Layout
 from tests.sim.minority.clients import Clients, dial_as_go_client
 from tests.sim.minority.run import Run
@@ -103,7 +103,7 @@ def test_a_member_that_is_cut_off_holds_a_bounded_number_of_requests():
                 node.read_then(lambda _: None, refused.append, timeout_s=60)
                 if node.admission.admit("flood"):
                     admitted += 1
-                    node.submit_then(a_put, 1, lambda _: None, caller=NOBODY, timeout_s=60, connection="flood")
+                    node.submit_then(a_put, 1, lambda _: None, caller=ANONYMOUS, timeout_s=60, connection="flood")
             await asyncio.sleep(0.1)
 
         assert not node.serving.refusal

@@ -12,7 +12,7 @@ from typing import Any
 from raftkv.errors import Outcome, RequestError
 from raftkv.lab.linearizability.history import Recorder
 from raftkv.pb import store_pb2
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 from tests.sim.calls import Call
 from tests.sim.checkers import Violation
 from tests.sim.nodes.loop import VirtualLoop
@@ -169,7 +169,7 @@ class Clients:
 
 
 async def _submit(commands: bytes, timeout_s: float, member: Member) -> Any:
-    return await member.node.submit(commands, 1, caller=NOBODY, timeout_s=timeout_s)
+    return await member.node.submit(commands, 1, caller=ANONYMOUS, timeout_s=timeout_s)
 
 
 async def _read_local(read: Any, member: Member) -> tuple[int, Any]:

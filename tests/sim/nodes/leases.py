@@ -17,7 +17,7 @@ from typing import Any
 from raftkv.errors import RequestError
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 from raftkv.state.machine import StateMachine
 from tests.sim.checkers import Violation
 from tests.sim.nodes.loop import VirtualLoop
@@ -171,7 +171,7 @@ class LeaseOwners:
 
 
 async def _submit(commands: bytes, member: Member) -> Any:
-    return await member.node.submit(commands, 1, caller=NOBODY, timeout_s=TIMEOUT_S)
+    return await member.node.submit(commands, 1, caller=ANONYMOUS, timeout_s=TIMEOUT_S)
 
 
 async def _read(job: Any, member: Member) -> Any:

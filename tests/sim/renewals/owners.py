@@ -13,7 +13,7 @@ from raftkv.pb import rpc_pb2
 from raftkv.pb.evictable import ENDLESS_S, EVICTABLE_LEASES
 from raftkv.pb.store_pb2 import BatchRequest, Command
 from raftkv.server.space.eviction import Eviction
-from raftkv.state.auth import NOBODY, THE_NODE, Caller
+from raftkv.state.auth import ANONYMOUS, THE_NODE, Caller
 from raftkv.state.auth.caller import ALWAYS_VALID
 from tests.sim.checkers import Violation
 from tests.sim.infrastructure.cluster import Cluster
@@ -82,7 +82,7 @@ class Owners:
         return False
 
     def caller(self, user: str) -> Caller:
-        return Caller(user, ALWAYS_VALID) if self.has_users else NOBODY
+        return Caller(user, ALWAYS_VALID) if self.has_users else ANONYMOUS
 
     def _new_lease(self, first_id: int = 0) -> int:
         lease_id = first_id + next(self._numbers)

@@ -107,7 +107,7 @@ class Promises:
 
     @contextmanager
     def _early_responses_observed(self) -> Iterator[None]:
-        checked, apply_batch = EarlyRenewals._checked, Application._apply_batch
+        checked, apply_batch = EarlyRenewals._checked, Application._apply_proposal
 
         def record(early: EarlyRenewals, batches, found) -> None:
             for batch in batches:
@@ -126,5 +126,5 @@ class Promises:
                 self._compare((*wanted, batch.sequence))
             return applied
 
-        with patch.object(EarlyRenewals, "_checked", record), patch.object(Application, "_apply_batch", compare):
+        with patch.object(EarlyRenewals, "_checked", record), patch.object(Application, "_apply_proposal", compare):
             yield

@@ -7,7 +7,7 @@ import pytest
 
 from raftkv.node.requests import cost_scheduler
 from raftkv.pb import paths, store_pb2
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 from tests.sim.minority.test_scripts import play
 
 pytestmark = pytest.mark.long
@@ -35,7 +35,7 @@ def test_a_put_and_a_get_wait_for_one_costly_write_of_each_member(members, monke
         await asyncio.sleep(0.2)
 
         node = hosts[0].node  # All simulated clients have one address, so the other client is given a name here.
-        for request in (partial(node.submit, PUT, 1, caller=NOBODY, connection="other"), partial(node.read, id)):
+        for request in (partial(node.submit, PUT, 1, caller=ANONYMOUS, connection="other"), partial(node.read, id)):
             began = network.time()
             await request(timeout_s=5)
             assert network.time() - began < (members + 1) * (STEPS + 4) * STEP_S

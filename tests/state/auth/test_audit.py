@@ -20,7 +20,7 @@ from raftkv.server.calls.context import Context
 from raftkv.server.calls.long_reads import LongReadLimit
 from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services.batches import StoreService
-from raftkv.state.auth import NOBODY, Caller
+from raftkv.state.auth import ANONYMOUS, Caller
 from tests.server.process import Servers
 from tests.server.watching import watching
 from tests.state.auth.signing_in import BOTH, Side, put_op
@@ -114,7 +114,7 @@ def test_the_audit_log_has_every_command_of_a_batch(tmp_path: Path) -> None:
         store_pb2.Command(delete_range=rpc_pb2.DeleteRangeRequest(key=b"b", range_end=b"c")),
     ]
 
-    noting.note_commands(commands, [rpc_pb2.PutResponse(), b"", ConfigError("x")], Context(NOBODY, 1.0))
+    noting.note_commands(commands, [rpc_pb2.PutResponse(), b"", ConfigError("x")], Context(ANONYMOUS, 1.0))
     noting.close(10.0)
 
     assert [(line["method"], line["key"]) for line in lines_of(tmp_path / "audit")] == [
@@ -158,9 +158,9 @@ def test_audit_records_dropped_by_a_slow_disk_are_counted(tmp_path: Path, monkey
     noting = AuditLog(str(tmp_path / "audit"))
     monkeypatch.setattr(audit, "WAITING_MAX", 0)
     for _ in range(3):
-        noting.note(paths.PUT, None, None, Context(NOBODY, 1.0))
+        noting.note(paths.PUT, None, None, Context(ANONYMOUS, 1.0))
     monkeypatch.setattr(audit, "WAITING_MAX", 10)
-    noting.note(paths.PUT, None, None, Context(NOBODY, 1.0))
+    noting.note(paths.PUT, None, None, Context(ANONYMOUS, 1.0))
     noting.close(10.0)
 
     (line,) = lines_of(tmp_path / "audit")
@@ -183,7 +183,7 @@ async def test_the_audit_log_has_writes_whose_client_has_disconnected(tmp_path: 
 
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0.01):
-            await store.batch(batch, Context(NOBODY, 10.0))
+            await store.batch(batch, Context(ANONYMOUS, 10.0))
     noting.close(10.0)
 
     (line,) = lines_of(tmp_path / "audit")
@@ -197,7 +197,7 @@ def test_the_audit_log_can_be_a_pipe(tmp_path: Path, caplog: pytest.LogCaptureFi
     reader = os.open(path, os.O_RDWR)
     noting = AuditLog(str(path))
 
-    noting.note(paths.PUT, rpc_pb2.PutRequest(key=b"a"), None, Context(NOBODY, 1.0))
+    noting.note(paths.PUT, rpc_pb2.PutRequest(key=b"a"), None, Context(ANONYMOUS, 1.0))
     noting.close(10.0)
 
     assert json.loads(os.read(reader, 4096))["key"] == "a"

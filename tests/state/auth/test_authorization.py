@@ -7,7 +7,7 @@ import pytest
 from raftkv.errors import InvalidArgument, PermissionDenied
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
-from raftkv.state.auth import NOBODY, THE_NODE, Caller
+from raftkv.state.auth import ANONYMOUS, THE_NODE, Caller
 from raftkv.state.auth.authorization import AUTHORIZERS, check_command
 from raftkv.state.auth.key_set import KeySet
 from raftkv.state.auth.users import UserTable
@@ -44,10 +44,10 @@ def test_commands_without_a_user_are_refused_except_those_of_members(table: User
         getattr(command, operation).SetInParent()
 
     if AUTHORIZERS[operation] is None:
-        check_command(table, NOBODY, command, lease_is_in)
+        check_command(table, ANONYMOUS, command, lease_is_in)
         return
     with pytest.raises(InvalidArgument, match="user name is empty"):
-        check_command(table, NOBODY, command, lease_is_in)
+        check_command(table, ANONYMOUS, command, lease_is_in)
     check_command(table, THE_NODE, command, lease_is_in)
 
 

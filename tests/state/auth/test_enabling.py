@@ -14,8 +14,8 @@ from raftkv.errors import NO_LEADER, Unavailable
 from raftkv.pb import auth_pb2
 from raftkv.server.auth.access import Access
 from raftkv.server.auth.authentication import Authenticator
-from raftkv.state.auth import NOBODY, Caller, UserTable
-from raftkv.state.auth.caller import STRANGER
+from raftkv.state.auth import ANONYMOUS, Caller, UserTable
+from raftkv.state.auth.caller import INVALID_TOKEN_CALLER
 from raftkv.state.auth.tokens import Tokens
 from tests.certificate_files import Authority
 from tests.server.grpc_api import Failed
@@ -78,7 +78,7 @@ async def test_a_token_costs_one_confirmation_while_authentication_is_off() -> N
 
     callers = [await authenticator.authenticate(call_with("old"), Access.BY_KEYS, timeout_s=1.0) for _ in range(3)]
 
-    assert (callers, node.reads) == ([NOBODY] * 3, 1)
+    assert (callers, node.reads) == ([ANONYMOUS] * 3, 1)
 
 
 async def test_without_a_quorum_a_new_token_is_not_taken_for_no_login_while_authentication_is_off() -> None:
@@ -90,7 +90,7 @@ async def test_without_a_quorum_a_new_token_is_not_taken_for_no_login_while_auth
 
     authenticator = Authenticator(CutOff(), users=UserTable, tokens=Tokens)  # type: ignore[arg-type]
 
-    assert await authenticator.authenticate(call_with("new"), Access.BY_WATCH, timeout_s=0.1) == STRANGER
+    assert await authenticator.authenticate(call_with("new"), Access.BY_WATCH, timeout_s=0.1) == INVALID_TOKEN_CALLER
 
 
 @pytest.fixture

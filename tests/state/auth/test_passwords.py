@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.state.auth.passwords import NOBODYS, hashed, is_right
+from raftkv.state.auth.passwords import DUMMY_HASH, hashed, is_right
 
 
 @pytest.mark.long
@@ -17,7 +17,7 @@ def test_only_the_correct_password_matches_its_hash() -> None:
     assert kept != hashed("gehe1m", salt=b"1" * 16)
 
 
-@pytest.mark.parametrize("kept", ["", NOBODYS, "scrypt$1$2", "bcrypt$16384$8$1$AAAA$AAAA", "scrypt$3$8$1$AAAA$AAAA"])
+@pytest.mark.parametrize("kept", ["", DUMMY_HASH, "scrypt$1$2", "bcrypt$16384$8$1$AAAA$AAAA", "scrypt$3$8$1$AAAA$AAAA"])
 def test_no_password_matches_a_user_without_one(kept: str) -> None:
     assert not is_right("", kept)
     assert not is_right("x", kept)

@@ -8,9 +8,9 @@ from pathlib import Path
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
 from raftkv.raft.types import Entry, EntryKind, Membership
-from raftkv.state.auth import NOBODY, THE_NODE, Caller
+from raftkv.state.auth import ANONYMOUS, THE_NODE, Caller
 from raftkv.state.auth.authorization import is_for_members
-from raftkv.state.machine import AppliedBatch, Bootstrap, StateMachine, StoreLimits
+from raftkv.state.machine import AppliedProposal, Bootstrap, StateMachine, StoreLimits
 
 CLUSTER = 0xC1
 US = (1, 1)
@@ -83,7 +83,7 @@ def batch(
     """
     callers = [] if caller is None else [_caller(caller, len(commands))]
     if caller is None and origin and any(map(is_for_members, commands)):
-        callers = [_caller(THE_NODE if is_for_members(one) else NOBODY, 1) for one in commands]
+        callers = [_caller(THE_NODE if is_for_members(one) else ANONYMOUS, 1) for one in commands]
     payload = store_pb2.CommandBatch(
         origin=origin,
         incarnation=incarnation,
@@ -103,7 +103,7 @@ def _caller(caller: Caller, commands: int) -> store_pb2.Caller:
 def apply(machine: StateMachine, *commands: store_pb2.Command, caller: Caller | None = None) -> list:
     """Apply one batch as the next entry, and return its responses."""
     entry = batch(machine.applied_index + 1, *commands, caller=caller)
-    batches: list[AppliedBatch] = machine.apply([entry], wanted=US)
+    batches: list[AppliedProposal] = machine.apply([entry], wanted=US)
     assert len(batches) == 1, batches
     return batches[0].answers
 

@@ -12,7 +12,7 @@ import pytest
 from raftkv.errors import InvalidArgument, NotFound
 from raftkv.pb import rpc_pb2
 from raftkv.pb.store_pb2 import Command
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import ANONYMOUS
 from raftkv.state.machine import job_claims
 from raftkv.state.machine.replay import replay_entries
 from raftkv.state.mvcc.validate import check_command
@@ -149,7 +149,7 @@ def test_the_work_of_a_claim_does_not_depend_on_finished_taken_or_waiting_jobs(t
         for commands, expected in stages:
             apply(machine, *commands)
             machine = load(machine, path)
-            work.append(calls_in(partial(machine.first_jobs, b"q/", 5, NOBODY)))
+            work.append(calls_in(partial(machine.first_jobs, b"q/", 5, ANONYMOUS)))
             assert claimed(*apply(machine, claim())) == [expected]
         machine.close()
         return work
@@ -258,7 +258,7 @@ def test_the_free_jobs_depend_only_on_the_keys(tmp_path, seed, monkeypatch):
             keys, count = everything(machine), choose.choice((1, 3, 5, 50))
 
             for prefix in prefixes:
-                assert machine.first_jobs(prefix, count, NOBODY) == free_jobs_in(keys, prefix, count)
+                assert machine.first_jobs(prefix, count, ANONYMOUS) == free_jobs_in(keys, prefix, count)
     finally:
         machine.close()
 

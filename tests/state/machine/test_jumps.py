@@ -11,7 +11,7 @@ from raftkv.errors import Compacted, ConfigError, FutureRevision, NotFound
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb.evictable import ENDLESS_S
 from raftkv.pb.store_pb2 import Command
-from raftkv.state.machine.jumps import EPOCH_MS, REVISIONS_PER_MS, Fencing, revision_by_clock, term_by_clock
+from raftkv.state.machine.jumps import EPOCH_MS, REVISIONS_PER_MS, JumpOptions, revision_by_clock, term_by_clock
 from raftkv.state.mvcc.gaps import Gap, Gaps
 from raftkv.state.replicated_limits import JUMP_MARGIN
 from raftkv.version import CLUSTER_VERSION
@@ -221,8 +221,8 @@ def test_a_clock_that_cannot_be_right_is_refused_unless_the_revision_stays(monke
     monkeypatch.setattr(time, "time_ns", lambda: ((year - 1970) * 31_557_600 + 10**7) * 10**9)
 
     with pytest.raises(ConfigError, match=f"today is not {year}-.*; set the clock"):
-        Fencing().check_clock()
-    Fencing(keeps_revision=True).check_clock()
+        JumpOptions().check_clock()
+    JumpOptions(keeps_revision=True).check_clock()
 
 
 def test_a_clock_before_the_snapshot_is_refused_until_the_file_is_touched(tmp_path):
@@ -231,14 +231,14 @@ def test_a_clock_before_the_snapshot_is_refused_until_the_file_is_touched(tmp_pa
     os.utime(saved, (0, time.time() + 3 * 86_400))
 
     with pytest.raises(ConfigError, match="was written after today"):
-        Fencing().check_clock(saved)
+        JumpOptions().check_clock(saved)
     saved.touch()
-    Fencing().check_clock(saved)
+    JumpOptions().check_clock(saved)
 
 
 def test_keeping_and_raising_the_revision_contradict_each_other():
     with pytest.raises(ConfigError, match="allowed: one of them"):
-        Fencing(keeps_revision=True, bump_revision=5)
+        JumpOptions(keeps_revision=True, bump_revision=5)
 
 
 def test_positions_count_only_the_revisions_of_writes():

@@ -6,7 +6,7 @@ import pytest
 
 from raftkv.errors import PermissionDenied
 from raftkv.pb import rpc_pb2, store_pb2
-from raftkv.state.auth import NOBODY, THE_NODE, Caller
+from raftkv.state.auth import ANONYMOUS, THE_NODE, Caller
 from raftkv.state.auth.caller import ALWAYS_VALID
 from raftkv.version import MEMBER_COMMANDS
 from tests.server.calls.test_validation import FOR_MEMBERS
@@ -29,7 +29,7 @@ def prepare(machine, version, *, has_users=True):
         apply(machine, *(store_pb2.Command(auth=change) for change in switching_on()))
 
 
-@pytest.mark.parametrize("caller", [NOBODY, ROOT], ids=["without users", "root"])
+@pytest.mark.parametrize("caller", [ANONYMOUS, ROOT], ids=["without users", "root"])
 def test_no_client_may_be_the_caller_of_a_members_command(machine, caller):
     prepare(machine, MEMBER_COMMANDS, has_users=caller is ROOT)
 
@@ -41,7 +41,7 @@ def test_no_client_may_be_the_caller_of_a_members_command(machine, caller):
 
 @pytest.mark.parametrize(
     ("version", "caller", "is_applied"),
-    [(MEMBER_COMMANDS, NOBODY, False), (MEMBER_COMMANDS, THE_NODE, True), (MEMBER_COMMANDS - 1, NOBODY, True)],
+    [(MEMBER_COMMANDS, ANONYMOUS, False), (MEMBER_COMMANDS, THE_NODE, True), (MEMBER_COMMANDS - 1, ANONYMOUS, True)],
     ids=["a client", "a member", "a login in an old entry"],
 )
 def test_a_login_needs_a_member_as_its_caller_once_all_members_agree_on_that(machine, version, caller, is_applied):

@@ -8,7 +8,7 @@ from raftkv.errors import RequestError
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb.store_pb2 import Command, MemberChange
 from raftkv.raft.types import Entry, EntryKind, Membership
-from raftkv.state.auth import NOBODY, THE_NODE, tokens
+from raftkv.state.auth import ANONYMOUS, THE_NODE, tokens
 from raftkv.state.machine import sessions
 from raftkv.state.machine.sessions import Sessions
 from raftkv.state.mvcc import work_limit
@@ -74,7 +74,7 @@ def compares_many_deleted_keys(machine):
 
 
 def refuses_the_command_of_a_member(machine):
-    return not succeeds(machine, Command(publish={"ID": 1, "name": "other"}), caller=NOBODY)
+    return not succeeds(machine, Command(publish={"ID": 1, "name": "other"}), caller=ANONYMOUS)
 
 
 def drops_the_oldest_response(machine):

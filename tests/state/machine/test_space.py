@@ -12,7 +12,7 @@ import pytest
 
 from raftkv.pb.store_pb2 import Command
 from raftkv.state.machine import StateMachine
-from raftkv.state.mvcc.compaction.packer import Effort
+from raftkv.state.mvcc.compaction.packer import PackingLevel
 from raftkv.state.mvcc.environment import Use
 from raftkv.version import CLUSTER_VERSION
 from tests.state.machine.support import apply, compact, open_machine
@@ -61,7 +61,7 @@ class Pattern:
         yield Command(put={"key": b"last"})
 
 
-def new_machine(directory: Path, effort: Effort | None) -> StateMachine:
+def new_machine(directory: Path, effort: PackingLevel | None) -> StateMachine:
     directory.mkdir()
     machine = open_machine(directory)
     machine.upkeep.space_measured(has_spare=False, effort=effort)
@@ -93,7 +93,7 @@ def sizes(machine: StateMachine) -> Use:
 
 def sizes_of_current_data(machine: StateMachine, directory: Path) -> Use:
     found = machine.range(Command(range={"key": b"\0", "range_end": b"\0"}).range).kvs
-    with closing(new_machine(directory, Effort.LOW)) as fresh:
+    with closing(new_machine(directory, PackingLevel.LOW)) as fresh:
         apply(fresh, *(Command(lease_grant={"ID": one, "TTL": 60}) for one in range(1, ROUNDS + 1)))
         in_order = sorted(found, key=lambda one: one.mod_revision)
         apply(fresh, *(Command(put={"key": one.key, "value": one.value, "lease": one.lease}) for one in in_order))
@@ -103,7 +103,7 @@ def sizes_of_current_data(machine: StateMachine, directory: Path) -> Use:
 
 @pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(3, 16))])
 def test_the_space_in_use_follows_the_current_data(tmp_path: Path, seed: int) -> None:
-    with closing(new_machine(tmp_path / "used", Effort.HIGH)) as machine:
+    with closing(new_machine(tmp_path / "used", PackingLevel.HIGH)) as machine:
         live_through(machine, seed)
         used, needed = sizes(machine), sizes_of_current_data(machine, tmp_path / "fresh")
 
@@ -130,7 +130,7 @@ def test_a_defragmentation_packs_a_store_that_is_sparse_already(tmp_path: Path) 
 def test_an_empty_revision_only_follows_the_named_compact_revision(
     tmp_path: Path, compacted: int, named: int, added: int
 ) -> None:
-    with closing(new_machine(tmp_path / "used", Effort.LOW)) as machine:
+    with closing(new_machine(tmp_path / "used", PackingLevel.LOW)) as machine:
         apply(machine, Command(put={"key": b"a"}), Command(delete_range={"key": b"a"}))
         revision = machine.revision
         apply(machine, compact(revision - compacted))
@@ -143,7 +143,7 @@ def test_an_empty_revision_only_follows_the_named_compact_revision(
 def test_ended_leases_and_deleted_keys_with_many_versions_leave_no_lasting_size(tmp_path: Path) -> None:
     """LMDB's statistics go on counting some of their pages."""
     found = []
-    with closing(new_machine(tmp_path / "used", Effort.LOW)) as machine:
+    with closing(new_machine(tmp_path / "used", PackingLevel.LOW)) as machine:
         for lease in range(1, 41):
             puts = [Command(put={"key": b"%d/%0400d" % (lease, key), "lease": lease}) for key in range(8)]
             apply(machine, Command(lease_grant={"ID": lease, "TTL": 60}), *puts * 45)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.state.mvcc.compaction import scan
-from raftkv.state.mvcc.compaction.packer import Effort
+from raftkv.state.mvcc.compaction.packer import PackingLevel
 from raftkv.state.mvcc.lmdb_file import leaf_bytes
 from raftkv.state.mvcc.store import Store
 from tests.state.mvcc.test_compaction import MAP_BYTES, remove_compacted, stored
@@ -30,7 +30,7 @@ def thin_out(store: Store, value_bytes: int, *, lasting: int, of: int, count: in
     store.commit()
 
 
-def pack(store: Store, effort: Effort | None) -> None:
+def pack(store: Store, effort: PackingLevel | None) -> None:
     store.packer.effort = effort
     while store.packer.pack_some():
         pass
@@ -46,7 +46,7 @@ def test_survivors_fill_their_pages(store: Store, value_bytes: int, per_page: in
     thin_out(store, value_bytes, lasting=1, of=7, count=6000)
     before = stored(store)
 
-    pack(store, Effort.HIGH)
+    pack(store, PackingLevel.HIGH)
 
     assert stored(store) == before
     assert leaves(store) < 1.15 * len(before[1]) / per_page
@@ -55,16 +55,16 @@ def test_survivors_fill_their_pages(store: Store, value_bytes: int, per_page: in
 @pytest.mark.parametrize(
     ("lasting", "effort", "is_packed"),
     [
-        (17, Effort.HIGH, True),
-        (17, Effort.MEDIUM, False),
-        (13, Effort.MEDIUM, True),
-        (13, Effort.LOW, False),
-        (7, Effort.LOW, True),
+        (17, PackingLevel.HIGH, True),
+        (17, PackingLevel.MEDIUM, False),
+        (13, PackingLevel.MEDIUM, True),
+        (13, PackingLevel.LOW, False),
+        (7, PackingLevel.LOW, True),
         (7, None, False),
     ],
 )
 def test_the_effort_decides_how_sparse_a_page_may_stay(
-    store: Store, lasting: int, effort: Effort | None, is_packed: bool
+    store: Store, lasting: int, effort: PackingLevel | None, is_packed: bool
 ) -> None:
     thin_out(store, 150, lasting=lasting, of=20)
 
@@ -78,7 +78,7 @@ def test_a_dense_store_is_not_written_again(store: Store, value_bytes: int) -> N
     thin_out(store, value_bytes, lasting=1, of=1)
 
     store.packer.begin_full_pass()
-    pack(store, Effort.HIGH)
+    pack(store, PackingLevel.HIGH)
 
     assert store.packer.pages_packed == 0
 
@@ -86,14 +86,14 @@ def test_a_dense_store_is_not_written_again(store: Store, value_bytes: int) -> N
 def test_large_values_are_not_copied_to_save_a_few_leaves(store: Store) -> None:
     thin_out(store, 9000, lasting=1, of=3, count=1500)
 
-    pack(store, Effort.HIGH)
+    pack(store, PackingLevel.HIGH)
 
     assert store.packer.pages_packed == 0
 
 
 def test_a_few_deleted_values_cause_no_search(store: Store) -> None:
     thin_out(store, 600, lasting=999, of=1000)
-    store.packer.effort = Effort.HIGH
+    store.packer.effort = PackingLevel.HIGH
 
     assert not store.packer.is_due()
 
@@ -108,7 +108,7 @@ def test_a_crash_during_a_pass_loses_nothing_and_a_short_store_resumes_it(tmp_pa
 
     with closing(Store(tmp_path, map_bytes=MAP_BYTES)) as store:
         assert (stored(store), store.packer.is_due()) == (before, False)
-        pack(store, Effort.MEDIUM)
+        pack(store, PackingLevel.MEDIUM)
 
         assert stored(store) == before
         assert leaves(store) < sparse / 2

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.errors import CorruptionError, StorageError
-from raftkv.state.mvcc.cache_renewal import CacheRenewal, Need
+from raftkv.state.mvcc.cache_renewal import CacheRenewal, RenewalReason
 from raftkv.state.mvcc.environment import DATA_FILE, CopyAbortedError
 from raftkv.state.mvcc.hashing import check_committed
 from raftkv.state.mvcc.indexing import check_and_index
@@ -271,18 +271,18 @@ def test_a_cache_is_missing_after_a_start_without_it_and_after_its_deletion(stat
     (state / CACHE_FILE).unlink()
     with closing(open_store(state)) as store:
         cache = CacheRenewal(store, records_min=100)
-        assert cache.need() is Need.MISSING
+        assert cache.need() is RenewalReason.MISSING
         cache.prepare()()
         assert cache.need() is None
         write(store, random.Random(3), 300)
-        assert cache.need() is Need.OUTDATED
+        assert cache.need() is RenewalReason.OUTDATED
 
         (state / CACHE_FILE).unlink()
 
-        assert cache.need() is Need.MISSING
+        assert cache.need() is RenewalReason.MISSING
 
 
-@pytest.mark.parametrize(("revision", "need"), [(300, Need.OUTDATED), (1_300, Need.MISSING)])
+@pytest.mark.parametrize(("revision", "need"), [(300, RenewalReason.OUTDATED), (1_300, RenewalReason.MISSING)])
 def test_only_a_large_compaction_hurries_the_renewal(store, revision, need) -> None:
     cache = CacheRenewal(store, records_min=100)
     cache.prepare()()
@@ -300,7 +300,7 @@ def test_a_burst_that_makes_a_store_large_does_not_hurry_its_first_cache(state) 
 
         write(store, random.Random(3), 100)
 
-        assert cache.need() is Need.OUTDATED
+        assert cache.need() is RenewalReason.OUTDATED
 
 
 def test_a_small_store_loses_its_cache(store, state) -> None:

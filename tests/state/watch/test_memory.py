@@ -25,7 +25,7 @@ def settle(driver: Driver, *clients: object) -> None:
     driver.settle(*clients)
     for _ in range(100):
         if driver.hub.is_starving:
-            driver.hub.feed_starving()
+            driver.hub.resume_starving()
             driver.settle(*clients)
 
 
@@ -78,7 +78,7 @@ def test_a_watcher_outlasts_a_moment_in_which_the_budget_is_too_small(store: Sto
     driver.put(b"k", value=VALUE)
     for _ in range(OVERSIZED_ROUNDS_MAX):
         driver.settle(client)
-        driver.hub.feed_starving()
+        driver.hub.resume_starving()
     assert driver.hub.is_starving
 
     sizes.append(SIZE_BYTES)
@@ -122,7 +122,7 @@ def test_watchers_miss_nothing_and_release_all_memory(store: Store, seed: int) -
             case 3 if clients and chance.random() < 0.4:
                 driver.hub.close(clients.pop(chance.randrange(len(clients))).outbox)
             case _:
-                work = driver.read_live, driver.read_history, driver.arrive, driver.step, driver.hub.feed_starving
+                work = driver.read_live, driver.read_history, driver.arrive, driver.step, driver.hub.resume_starving
                 for step in chance.choices(work, k=4):
                     step()
         assert driver.memory.used_bytes <= 1.1 * SIZE_BYTES

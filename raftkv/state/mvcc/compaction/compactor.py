@@ -123,10 +123,10 @@ class Compactor:
     def removable_revision(self) -> int:
         """Revision up to which compaction may remove records from disk now, because no read needs them."""
         store, reader = self._store, self._history_reader
-        told = store.compact_revision if reader is None else reader.revision - 1
+        revision_max = store.compact_revision if reader is None else reader.revision - 1
         if store.deferred_deletions:
-            told = min(told, store.deferred_deletions.first_revision - 1)
-        return min(store.compact_revision, told, *self._pins.values())
+            revision_max = min(revision_max, store.deferred_deletions.first_revision - 1)
+        return min(store.compact_revision, revision_max, *self._pins.values())
 
     @property
     def removed_revision(self) -> int:
@@ -256,25 +256,25 @@ def _prune(store: Store, work: Round, records: int) -> None:
     obsolete: list[bytes] = []
     unfinished, work.unfinished = work.unfinished, []
     for visited, key in enumerate(chain(unfinished, work.keys), start=1):
-        index, place = (short, key) if len(key) <= KEY_BYTES_MAX else store.place_of(key)
-        last, packed = last_revisions[key], index.first_version(place)
+        index, index_key = (short, key) if len(key) <= KEY_BYTES_MAX else store.locate_key(key)
+        last, packed = last_revisions[key], index.first_version(index_key)
         assert packed is not None, f"{key!r} is not in the index"
         while packed < last and packed < kept:
             if len(obsolete) >= records:
                 work.unfinished = [key]
                 work.add_values(obsolete)
                 return
-            obsolete.append(_pack_obsolete(packed, crc32(place + packed, index.salt)))
+            obsolete.append(_pack_obsolete(packed, crc32(index_key + packed, index.salt)))
             index.delete()  # This moves LMDB's cursor to the next version.
             packed = index.found_version()
         assert packed.startswith(last) or kept <= packed < last, f"{key!r}: {packed!r} stands where {last!r} should"
         if packed[VERSION_COUNT] == TOMBSTONE and packed < kept:
-            obsolete.append(_pack_obsolete(packed, crc32(place + packed, index.salt)))
+            obsolete.append(_pack_obsolete(packed, crc32(index_key + packed, index.salt)))
             index.delete()
-            if index is not short and not index.seek(place):
+            if index is not short and not index.seek(index_key):
                 store.leave(key)
         elif packed[VERSION_COUNT] > FEW_VERSIONS:
-            index.free_own_page(place)
+            index.free_own_page(index_key)
         del last_revisions[key]
         if visited >= records:
             break

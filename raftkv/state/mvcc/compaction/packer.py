@@ -41,7 +41,7 @@ PAGES_PER_WORK: Final = 2
 """Copying so many records, or searching so many pages, counts as one record of compaction."""
 
 
-class Effort(Enum):
+class PackingLevel(Enum):
     """The value is `gain_min`: the share of some pages that packing them must free."""
 
     LOW = 1 / 2
@@ -67,7 +67,7 @@ class _Thinned:
 class _Pass:
     position: bytes
     last: bytes
-    effort: Effort
+    effort: PackingLevel
     leaves_before: int = LEAVES_BEFORE
 
 
@@ -76,7 +76,7 @@ class Packer:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self.effort: Effort | None = Effort.LOW
+        self.effort: PackingLevel | None = PackingLevel.LOW
         """None begins no pass."""
         self.pages_packed = 0
         """Pages whose records were written again since this node started."""
@@ -91,7 +91,7 @@ class Packer:
         self._has_uncommitted_pages = False
         self._leaf_pages = self._records = 0
         unknown = _Thinned(b"", REVISION.pack(swept_revision + 1, 0), inf if swept_revision > 0 else 0)
-        self._thinned = {Effort.LOW: _Thinned(), Effort.MEDIUM: unknown, Effort.HIGH: unknown}
+        self._thinned = {PackingLevel.LOW: _Thinned(), PackingLevel.MEDIUM: unknown, PackingLevel.HIGH: unknown}
         """What was committed since the last pass with at least this effort."""
 
     def note_swept(self, low: bytes, high: bytes, count: int) -> None:
@@ -120,17 +120,17 @@ class Packer:
             return None
         thinned = self._thinned[effort]
         records = self._records
-        if effort is Effort.HIGH:
+        if effort is PackingLevel.HIGH:
             records = min(records, RECORDS_PER_PAGE_MAX * self._leaf_pages)
         is_due = thinned.count > PASS_SHARE * effort.value * records
         return _Pass(thinned.low, thinned.high, effort) if is_due else None
 
     def begin_full_pass(self) -> None:
         """Search all pages of the last commit, with the highest effort."""
-        self._begin_pass(_Pass(b"", REVISION.pack(self._store.revision + 1, 0), Effort.HIGH))
+        self._begin_pass(_Pass(b"", REVISION.pack(self._store.revision + 1, 0), PackingLevel.HIGH))
 
     def _begin_pass(self, new: _Pass) -> None:
-        self._thinned |= {effort: _Thinned() for effort in Effort if effort.value >= new.effort.value}
+        self._thinned |= {effort: _Thinned() for effort in PackingLevel if effort.value >= new.effort.value}
         self._pass = new
 
     def pack_some(self) -> bool:

@@ -85,19 +85,19 @@ def _candidates(free_shares: Sequence[float], gain_min: float) -> int:
 
 def _best_run(file: PageFile, leaves: Sequence[Leaf], gain_min: float) -> Run | None:
     """Return a run that begins with the first leaf. A large value is copied, too, so its own pages count."""
-    page_room = leaf_room_bytes(file.meta.page_bytes)
+    page_capacity_bytes = leaf_room_bytes(file.meta.page_bytes)
     best, best_gain = None, 0.0
-    room = packed = pages = records = 0
+    left_bytes = packed = pages = records = 0
     for count, leaf in enumerate(leaves, start=1):
         sizes, large_pages = file.unchecked_page(leaf.number).sizes()
         for size in sizes:
-            if size > room:
-                packed, room = packed + 1, page_room
-            room -= size
+            if size > left_bytes:
+                packed, left_bytes = packed + 1, page_capacity_bytes
+            left_bytes -= size
         pages += 1 + large_pages
         records += len(sizes)
         # The unused space on the last page is lost, so a run that fills it is preferred to a slightly longer one.
-        gain = count - packed + 4 * (1 - room / page_room)
+        gain = count - packed + 4 * (1 - left_bytes / page_capacity_bytes)
         if count - packed >= gain_min * pages and gain > best_gain:
             best, best_gain = Run(leaves[0].low, leaf.high, leaves=count, pages=pages, records=records), gain
         if records >= RUN_RECORDS_MAX or pages >= RUN_PAGES_MAX:
@@ -136,11 +136,11 @@ def rewrite(txn: lmdb.Transaction[bytes], database: lmdb._Database, run: Run, pa
 
 
 def _first_records(records: Sequence[Pair], page_bytes: int) -> dict[bytes, bytes]:
-    firsts, room = {}, 0
+    firsts, left_bytes = {}, 0
     for key, value in records:
         size = leaf_bytes(len(key), len(value), page_bytes)
-        if size > room:
-            room = leaf_room_bytes(page_bytes)
+        if size > left_bytes:
+            left_bytes = leaf_room_bytes(page_bytes)
             firsts[key] = value
-        room -= size
+        left_bytes -= size
     return firsts
