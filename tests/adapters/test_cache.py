@@ -1,4 +1,7 @@
-"""The backend for Django's cache."""
+"""The backend for Django's cache.
+
+The fixture `pass_time` moves the adapter's clock forward by some seconds. `node` is the address of a one-node cluster.
+"""
 
 from __future__ import annotations
 

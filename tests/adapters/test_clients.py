@@ -1,4 +1,8 @@
-"""The settings of adapters, and their clients."""
+"""The settings of adapters, and their clients.
+
+An adapter makes raftkv the backend of a framework, such as Django's cache. `node` is the address of a one-node
+cluster.
+"""
 
 from __future__ import annotations
 

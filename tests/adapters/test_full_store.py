@@ -1,4 +1,7 @@
-"""What may be dropped never stops what may not."""
+"""A full store evicts cached data, so that writes of other data continue.
+
+*Evictable* keys are those that the store may delete for space. `shop` is the Django project of these tests.
+"""
 
 from __future__ import annotations
 

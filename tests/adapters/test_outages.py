@@ -1,4 +1,7 @@
-"""The adapters while the store does not answer."""
+"""The adapters while the store does not answer.
+
+Adapters are raftkv's backends for Django and `limits`. `shop` is the Django project of these tests.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The backend for `django.tasks`, on its backport. `make compat` runs it on Django 6."""
+"""The backend for `django.tasks`, on its backport. `make compat` runs it on Django 6.
+
+`shop` is the Django project of these tests. `node` is the address of a one-node cluster.
+"""
 
 from __future__ import annotations
 

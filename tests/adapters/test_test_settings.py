@@ -1,4 +1,7 @@
-"""The manual's settings for Django's tests keep them away from the real store."""
+"""The manual's settings for Django's tests keep them away from the real store.
+
+`node` is the address of a one-node cluster.
+"""
 
 from __future__ import annotations
 

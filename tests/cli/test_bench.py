@@ -1,4 +1,8 @@
-"""`raftkv bench` on real nodes of raftkv and etcd."""
+"""`raftkv bench` on real nodes of raftkv and etcd.
+
+Evictable keys are those that a full store may delete. docs/glossary.md explains *namespace*. `production` runs three
+members with TLS and users, called a *site*.
+"""
 
 import asyncio
 import json

@@ -1,4 +1,7 @@
-"""`raftkv cluster-size`: the number of voters, and what becomes of further members."""
+"""`raftkv cluster-size`: the number of voters, and what becomes of further members.
+
+A *spare* is a learner that replaces a lost voter by itself.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""`raftkv data`, and other commands on the directory of a stopped node."""
+"""`raftkv data`, and other commands on the directory of a stopped node.
+
+Data is *set aside* when a member moves damaged or outdated files into a subdirectory, instead of deleting them.
+docs/glossary.md explains *founder*.
+"""
 
 from __future__ import annotations
 

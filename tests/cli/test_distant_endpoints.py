@@ -1,4 +1,8 @@
-"""Nine distant endpoints with TLS work like one. A ninth of the dial timeout would not suffice for a handshake."""
+"""Nine distant endpoints with TLS work like one. A ninth of the dial timeout would not suffice for a handshake.
+
+docs/glossary.md explains *tie-breaker*, *timeline* and *secret*. `relays_to` puts TCP relays with adjustable faults
+before servers.
+"""
 
 from contextlib import closing
 from functools import partial

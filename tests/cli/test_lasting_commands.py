@@ -1,4 +1,7 @@
-"""`watch`, `lease keep-alive` and `history` when their member fails, and the flags for their connections."""
+"""`watch`, `lease keep-alive` and `history` when their member fails, and the flags for their connections.
+
+Some endpoints are TCP relays, and `reroute` changes the servers behind them.
+"""
 
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -1,4 +1,7 @@
-"""A command with https:// endpoints sends no password to the plain URLs of a cluster that is turning TLS on."""
+"""A command with https:// endpoints sends no password to the plain URLs of a cluster that is turning TLS on.
+
+The doctor is the health check `raftkv doctor`.
+"""
 
 import json
 

@@ -1,3 +1,5 @@
+"""`raftkv locks` lists the holders and waiters of locks, and releases a lock by force."""
+
 from __future__ import annotations
 
 import json

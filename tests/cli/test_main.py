@@ -1,4 +1,7 @@
-"""Exit codes, errors in one line, global flags anywhere, and environment variables."""
+"""Exit codes, errors in one line, global flags anywhere, and environment variables.
+
+`silent_endpoint` accepts connections, but never responds.
+"""
 
 from __future__ import annotations
 

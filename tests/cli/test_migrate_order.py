@@ -1,4 +1,8 @@
-"""`raftkv migrate` and `make-mirror` keep the order of revisions and the leases, on which locks and jobs depend."""
+"""`raftkv migrate` and `make-mirror` keep the order of revisions and the leases, on which locks and jobs depend.
+
+`here` is a client of the source, and `there` one of the destination. To *jump* is to raise the revision of a cluster
+above that of the source. Tokens are the fencing tokens of locks.
+"""
 
 from __future__ import annotations
 

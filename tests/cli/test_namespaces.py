@@ -1,4 +1,7 @@
-"""--namespace: every command either follows it or refuses it."""
+"""--namespace: every command either follows it or refuses it.
+
+docs/glossary.md explains *namespace*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Passwords in addresses: no command shows them."""
+"""Passwords in addresses: no command shows them.
+
+The doctor is the health check `raftkv doctor`.
+"""
 
 from __future__ import annotations
 

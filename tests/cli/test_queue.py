@@ -1,3 +1,8 @@
+"""`raftkv queue` and the listing of schedules: the commands for job queues and periodic jobs.
+
+A *claim* is the key that shows which worker has a job. docs/glossary.md explains *namespace*.
+"""
+
 from __future__ import annotations
 
 import json

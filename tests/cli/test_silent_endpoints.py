@@ -1,4 +1,7 @@
-"""Commands beside a member that does not answer, as in a zone that drops all packets."""
+"""Commands beside a member that does not answer, as in a zone that drops all packets.
+
+A drill (`raftkv drill`) injects faults into a running cluster.
+"""
 
 import select
 import socket

@@ -1,4 +1,8 @@
-"""Commands with host names, while the real resolver waits five seconds for the first of two name servers."""
+"""Commands with host names, while the real resolver waits five seconds for the first of two name servers.
+
+The doctor is the health check `raftkv doctor`. A drill (`raftkv drill`) injects faults into a running cluster.
+`with_resolver` runs a test in a process with name servers that the test controls.
+"""
 
 import json
 import subprocess

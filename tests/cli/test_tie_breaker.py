@@ -1,4 +1,8 @@
-"""`raftkv tie-breaker` on a running pair."""
+"""`raftkv tie-breaker` on a running cluster of two members.
+
+The tie-breaker is a *record* outside the cluster that lets half of the voters continue. The doctor is the health check
+`raftkv doctor`.
+"""
 
 from __future__ import annotations
 

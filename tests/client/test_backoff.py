@@ -1,4 +1,7 @@
-"""Clients that change one key take turns, although they do not know of each other."""
+"""Clients that change one key take turns, although they do not know of each other.
+
+After a conflict of compare-and-swap, they pause by the rule in `raftkv.client.backoff`.
+"""
 
 from __future__ import annotations
 

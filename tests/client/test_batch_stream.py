@@ -1,5 +1,8 @@
 """The stream that carries a client's batches: answers in any order, and the outcome of batches when it breaks or
 ends.
+
+A *batch* is one request with several operations. docs/glossary.md explains *session*. `node` is the address of a
+one-node cluster. `store` is a `FakeStore`, a gRPC server in this process.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""A callback that returns a coroutine is run to its end, or refused at the call."""
+"""A callback that returns a coroutine is run to its end, or refused at the call.
+
+docs/glossary.md explains *mirror*. The fixture `endpoint` runs a test on raftkv and on etcd.
+"""
 
 import asyncio
 import threading

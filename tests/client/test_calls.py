@@ -1,3 +1,5 @@
+"""The requests that the client builds from the arguments of its methods, and the arguments that it refuses."""
+
 from __future__ import annotations
 
 from collections.abc import Callable

@@ -1,4 +1,7 @@
-"""Tasks that are cancelled while they hold or wait for a lock, an election or a lease release it at once."""
+"""Tasks that are cancelled while they hold or wait for a lock, an election or a lease release it at once.
+
+`node` is the address of a one-node cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Methods that combine several calls or abbreviate frequent ones, on etcd and on raftkv."""
+"""Methods that combine several calls or abbreviate frequent ones, on etcd and on raftkv.
+
+`store` is a `FakeStore`, a gRPC server in this process.
+"""
 
 from __future__ import annotations
 

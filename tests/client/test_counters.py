@@ -1,4 +1,8 @@
-"""Counters at a server that does not answer: callers share transactions, but each has its own timeout."""
+"""Counters at a server that does not answer: callers share transactions, but each has its own timeout.
+
+The fixture `kv` runs a test on raftkv and on etcd. `store` is a `FakeStore`, a gRPC server in this process, whose
+calls wait while its event `may_proceed` is cleared.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The client on a server with the changes of etcd 3.6 and 3.7, which a proxy in front of a raftkv node imitates."""
+"""The client on a server with the changes of etcd 3.6 and 3.7, which a proxy in front of a raftkv node imitates.
+
+`node` is the address of a one-node cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Locks that are taken on the calling thread, and their move to the event loop."""
+"""Locks that are taken on the calling thread, and their move to the event loop.
+
+The blocking client has its event loop on another thread. A call or a lock is *direct* if it does not wake that loop.
+`warm` repeats a call until direct calls work. `node` is the address of a one-node cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Blocking calls that are sent on the calling thread: their failures, interrupts and failovers."""
+"""Blocking calls that are sent on the calling thread: their failures, interrupts and failovers.
+
+The blocking client has its event loop on another thread, where the *engine* sends and retries requests. A *direct*
+call bypasses both on a connection of its own, the *line*. `warm` repeats a put until it is direct. docs/glossary.md
+explains *session*. `node` is the address of a one-node cluster. `new_store` starts a `FakeStore`, a gRPC server in
+this process, whose calls wait while its event `may_proceed` is cleared.
+"""
 
 from __future__ import annotations
 

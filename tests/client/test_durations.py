@@ -1,4 +1,7 @@
-"""Every duration of the public API takes seconds, a `timedelta` or a text."""
+"""Every duration of the public API takes seconds, a `timedelta` or a text.
+
+docs/glossary.md explains *mirror*. `node` is the address of a one-node cluster.
+"""
 
 import asyncio
 import inspect

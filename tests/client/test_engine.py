@@ -1,4 +1,8 @@
-"""Batches: which operations share one, their size and number, and waiting when the queue is full."""
+"""Batches: which operations share one, their size and number, and waiting when the queue is full.
+
+The *engine* is the part of the client that queues operations, and sends several in one request, a *batch*. `store` is
+a `FakeStore`, a gRPC server in this process, whose calls wait while its event `may_proceed` is cleared.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The outcome of operations when servers refuse, die, hang, or report errors."""
+"""The outcome of operations when servers refuse, die, hang, or report errors.
+
+docs/glossary.md explains *session*. `store` is a `FakeStore`, a gRPC server in this process, whose calls wait while
+its event `may_proceed` is cleared.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A fork pauses the parent's client. The child starts anew, whatever the parent's threads are doing."""
+"""A fork pauses the parent's client. The child starts anew, whatever the parent's threads are doing.
+
+docs/glossary.md explains *mirror*. `node` is the address of a one-node cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""uWSGI forks in C, and calls none of Python's hooks, or only those for the child."""
+"""uWSGI forks in C, and calls none of Python's hooks, or only those for the child.
+
+docs/glossary.md explains *mirror*. `node` is the address of a one-node cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""A mirror is never older than its `age` says, and reads all keys again when the store has gone back."""
+"""A mirror is never older than its `age` says, and reads all keys again when the store has gone back.
+
+A *mirror* is a dictionary of the keys with a prefix, which a watch keeps current. The store *goes back* when a restore
+loses writes. The fixture `endpoint` runs a test on raftkv and on etcd. `relays_to` puts TCP relays with adjustable
+faults before servers.
+"""
 
 import time
 import uuid

@@ -1,4 +1,8 @@
-"""The client on a program's grpcio channels. The fixture `transport` runs the tests of its guarantees on them, too."""
+"""The client on a program's grpcio channels. The fixture `transport` runs the tests of its guarantees on them, too.
+
+docs/glossary.md explains *session*. `node` is the address of a one-node cluster. `store` is a `FakeStore`, a gRPC
+server in this process, whose calls wait while its event `may_proceed` is cleared.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""A client keeps its connection until it is broken or another one has answered, and paces its attempts."""
+"""A client keeps its connection until it is broken or another one has answered, and paces its attempts.
+
+`node` is the address of a one-node cluster. `store` is a `FakeStore`, a gRPC server in this process, whose calls wait
+while its event `may_proceed` is cleared. `relays_to` puts TCP relays with adjustable faults before servers.
+"""
 
 import itertools
 import socket

@@ -1,4 +1,7 @@
-"""Members that wait at a node, beside those that wait with watches. The tests with etcd cover the latter alone."""
+"""Waiters for a lock that wait in a call to a node, beside those that wait with watches.
+
+The tests with etcd cover the latter alone. `node` is the address of a one-node cluster.
+"""
 
 import asyncio
 import uuid

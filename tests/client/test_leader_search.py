@@ -1,4 +1,7 @@
-"""A client that writes often moves to the leader, between its calls."""
+"""A client that writes often moves to the leader, between its calls.
+
+`relays_to` puts TCP relays with adjustable faults before servers.
+"""
 
 import asyncio
 import itertools

@@ -1,5 +1,7 @@
 """Leases of the client on etcd and on raftkv: they are renewed while they are held, and lost by the owner's own
 clock.
+
+`node` is the address of a one-node cluster.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Locks on a lease that outlives them: their keys do not expire with the lock, so each owner must delete its own."""
+"""Locks on a lease that outlives them: their keys do not expire with the lock, so each owner must delete its own.
+
+The program passes such a lease to the lock. `FakeQueue` fakes the store, with the keys of the lock's waiters.
+"""
 
 from __future__ import annotations
 

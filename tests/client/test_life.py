@@ -1,4 +1,8 @@
-"""Opening, closing and forking clients, and errors about wrong use."""
+"""Opening, closing and forking clients, and errors about wrong use.
+
+`node` is the address of a one-node cluster. `store` is a `FakeStore`, a gRPC server in this process, whose calls wait
+while its event `may_proceed` is cleared.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Locks of the client on etcd and on raftkv, together with etcdctl."""
+"""Locks of the client on etcd and on raftkv, together with etcdctl.
+
+`node` is the address of a one-node cluster.
+"""
 
 from __future__ import annotations
 

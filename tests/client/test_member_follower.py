@@ -1,4 +1,8 @@
-"""`discover=True` and `--discover` on real members."""
+"""`discover=True` and `--discover` on real members.
+
+With these options, a client *learns* further endpoints from the cluster's member list. docs/glossary.md explains
+*namespace*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Dictionaries that stay current, on etcd and on raftkv."""
+"""`kv.mirror`: dictionaries of the keys with a prefix, which a watch keeps current, on etcd and on raftkv.
+
+`node` is the address of a one-node cluster.
+"""
 
 from __future__ import annotations
 

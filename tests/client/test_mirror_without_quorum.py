@@ -1,4 +1,4 @@
-"""A dictionary that begins while the cluster has no quorum."""
+"""A mirror (a dictionary of keys that a watch keeps current) that begins while the cluster has no quorum."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""What a namespace changes in the store. `in_namespace.py` checks that it changes nothing for the program."""
+"""The keys that a client stores with a namespace, which is a prefix that it puts before all its keys.
+
+`in_namespace.py` checks that a namespace changes nothing for the program. docs/glossary.md explains *mirror*. The
+fixture `endpoint` runs a test on raftkv and on etcd.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A client leaves a distant member for a near one, and otherwise stays. Here, the distance lies behind a TCP proxy."""
+"""A client leaves a distant member for a near one, and otherwise stays. Here, the distance lies behind a TCP proxy.
+
+docs/glossary.md explains *namespace*. `relays_to` puts TCP relays with adjustable faults before servers.
+"""
 
 import asyncio
 import logging

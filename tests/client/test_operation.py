@@ -1,3 +1,5 @@
+"""An `Operation` carries one request of the client and its result. Several are encoded as one batch."""
+
 from __future__ import annotations
 
 import threading

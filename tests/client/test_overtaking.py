@@ -1,4 +1,8 @@
-"""A write whose large response is late, so that the client repeats it at a member that has not stored the response."""
+"""A write whose large response is late, so that the client repeats it at a member that has not stored the response.
+
+`warm` repeats a put until the blocking client sends it on the calling thread, as a *direct* call. `relays_to` puts TCP
+relays with adjustable faults before servers.
+"""
 
 import asyncio
 import threading

@@ -1,4 +1,9 @@
-"""A client stays with its cluster, and follows a restored one. Relays decide where its endpoints lead."""
+"""A client stays with its cluster when an endpoint leads to another one, and follows a restored one.
+
+Each endpoint is a TCP relay, and `reroute` changes the servers behind the relays. In a *survey*, the client asks all
+its endpoints which cluster they belong to. `raftkv.net.same_cluster` defines *neighbour*. `node` is the address of a
+one-node cluster.
+"""
 
 import asyncio
 import itertools

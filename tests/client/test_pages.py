@@ -1,3 +1,5 @@
+"""The requests with which the client reads a long range in pages."""
+
 from __future__ import annotations
 
 import random

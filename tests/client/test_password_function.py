@@ -1,4 +1,8 @@
-"""`password=` as a function, on a node with users."""
+"""`password=` as a function, on a node with users.
+
+`Vault` plays a secrets manager from which the function gets the password. docs/glossary.md explains *mirror*. A *side*
+is a server with the tokens of its users, and `by` names the user who makes a call.
+"""
 
 import asyncio
 import io

@@ -1,4 +1,7 @@
-"""Choosing one of several endpoints."""
+"""Choosing one of several endpoints.
+
+`store` is a `FakeStore`, a gRPC server in this process.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Locks and elections among other keys with the same prefix, and deleted keys of members, on etcd and on raftkv."""
+"""Locks and elections among other keys with the same prefix, and deleted keys of waiters, on etcd and on raftkv.
+
+The holder and each waiter have a key below the name of the lock. These keys are the *members* of its queue.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""`lock(name, shared=True)` on etcd and on raftkv."""
+"""`lock(name, shared=True)` on etcd and on raftkv.
+
+A *reader* holds the lock in shared mode, and a *writer* holds it alone. `node` is the address of a one-node cluster.
+"""
 
 from __future__ import annotations
 

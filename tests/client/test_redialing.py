@@ -1,4 +1,8 @@
-"""A connection that hangs does not keep a client from dialing again, and a slow one still gets its time."""
+"""A connection that hangs does not keep a client from dialing again, and a slow one still gets its time.
+
+`node` is the address of a one-node cluster. `store` is a `FakeStore`, a gRPC server in this process, whose calls wait
+while its event `may_proceed` is cleared. `relays_to` puts TCP relays with adjustable faults before servers.
+"""
 
 import asyncio
 import itertools

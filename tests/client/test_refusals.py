@@ -1,4 +1,8 @@
-"""A user with rights to one prefix learns which right a refused request, schedule, worker or registration lacks."""
+"""A user with rights to one prefix learns which right a refused request, schedule, worker or registration lacks.
+
+docs/glossary.md explains *namespace* and *mirror*. A *side* is a server with the tokens of its users, and `by` names
+the user who makes a call.
+"""
 
 import logging
 import threading

@@ -1,4 +1,7 @@
-"""Service discovery: keys that stay present, and the age of a mirror."""
+"""Service discovery: keys that stay present, and the age of a mirror.
+
+docs/glossary.md explains *mirror*. The fixture `endpoint` runs a test on raftkv and on etcd.
+"""
 
 from __future__ import annotations
 

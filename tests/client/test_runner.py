@@ -1,4 +1,7 @@
-"""The thread behind the sync client: waiting calls during a fork, signals, and clients that are never closed."""
+"""The thread behind the sync client: waiting calls during a fork, signals, and clients that are never closed.
+
+`store` is a `FakeStore`, a gRPC server in this process.
+"""
 
 from __future__ import annotations
 

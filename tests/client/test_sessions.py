@@ -1,4 +1,8 @@
-"""Writes with a session are repeated after errors, and applied once."""
+"""Writes with a session are repeated after errors, and applied once.
+
+A session is the cluster's record of a client's numbered writes, by which it recognizes a retry. `new_store` starts a
+`FakeStore`, a gRPC server in this process, whose calls wait while its event `may_proceed` is cleared.
+"""
 
 from __future__ import annotations
 

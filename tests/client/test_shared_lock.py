@@ -1,4 +1,7 @@
-"""One lock or election that several threads or tasks share: they exclude each other, on etcd and on raftkv."""
+"""One lock or election that several threads or tasks share: they exclude each other, on etcd and on raftkv.
+
+`FakeQueue` fakes the store, with the keys of the lock's waiters.
+"""
 
 from __future__ import annotations
 

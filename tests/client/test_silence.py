@@ -1,4 +1,9 @@
-"""A client leaves a silent server, for any number of endpoints and any timeout, and keeps a slow one."""
+"""A client leaves a silent server, for any number of endpoints and any timeout, and keeps a slow one.
+
+A server is *silent* if calls have waited for `Limits.stall_s` without any data. `warm` repeats a put until the
+blocking client sends it on the calling thread, as a *direct* call. docs/glossary.md explains *session*. `store` is a
+`FakeStore`, a gRPC server in this process, whose calls wait while its event `may_proceed` is cleared.
+"""
 
 import asyncio
 import itertools

@@ -1,4 +1,7 @@
-"""Servers and proxies that limit the streams on a connection (RFC 9113, section 5.1.2)."""
+"""Servers and proxies that limit the streams on a connection (RFC 9113, section 5.1.2).
+
+`store` is a `FakeStore`, a gRPC server in this process, whose calls wait while its event `may_proceed` is cleared.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Programs that turn tracing on: FastAPI under `opentelemetry-instrument`, in forked workers of gunicorn."""
+"""Programs that turn tracing on: FastAPI under `opentelemetry-instrument`, in forked workers of gunicorn.
+
+`node` is the address of a one-node cluster.
+"""
 
 import json
 import os

@@ -1,4 +1,8 @@
-"""`raftkv.otel` with OpenTelemetry's SDK, for both clients."""
+"""`raftkv.otel` with OpenTelemetry's SDK, for both clients.
+
+docs/glossary.md explains *session*, *namespace* and *mirror*. `node` is the address of a one-node cluster. `store` is
+a `FakeStore`, a gRPC server in this process, whose calls wait while its event `may_proceed` is cleared.
+"""
 
 import asyncio
 import inspect

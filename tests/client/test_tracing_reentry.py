@@ -1,4 +1,7 @@
-"""Traced calls on a thread that holds a lock of OpenTelemetry's SDK, as in a signal handler or a finalizer."""
+"""Traced calls on a thread that holds a lock of OpenTelemetry's SDK, as in a signal handler or a finalizer.
+
+`node` is the address of a one-node cluster. `store` is a `FakeStore`, a gRPC server in this process.
+"""
 
 import gc
 import subprocess

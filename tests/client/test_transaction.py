@@ -1,3 +1,5 @@
+"""The builder of transactions, `kv.txn().when(…).then(…).otherwise(…)`, and its conditions."""
+
 from __future__ import annotations
 
 import pytest

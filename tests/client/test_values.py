@@ -1,3 +1,8 @@
+"""The results of the client's calls, and the conversion of Python values to bytes.
+
+The fixture `kv` runs a test on raftkv and on etcd.
+"""
+
 from enum import Enum, IntFlag
 
 import pytest

@@ -1,4 +1,8 @@
-"""Waiters outlast an outage that is longer than their TTL, and former holders remove their keys after it."""
+"""Waiters outlast an outage that is longer than their TTL, and former holders remove their keys after it.
+
+A lease is *lent* if the program has passed it to the lock. `relays_to` puts TCP relays with adjustable faults before
+servers.
+"""
 
 import asyncio
 import threading

@@ -1,4 +1,7 @@
-"""Watches of the client on etcd and on raftkv, through failures, forks and slow readers."""
+"""Watches of the client on etcd and on raftkv, through failures, forks and slow readers.
+
+`node` is the address of a one-node cluster.
+"""
 
 from __future__ import annotations
 

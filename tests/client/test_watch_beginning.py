@@ -1,4 +1,8 @@
-"""A watch gets every change that its client makes after the call of `watch`, or says that it has begun too late."""
+"""A watch gets every change that its client makes after the call of `watch`, or says that it has begun too late.
+
+The fixture `endpoint` runs a test on raftkv and on etcd. `relays_to` puts TCP relays with adjustable faults before
+servers.
+"""
 
 import asyncio
 import threading

@@ -1,4 +1,7 @@
-"""Watches and `observe` that are cancelled, closed or started at unfavourable moments."""
+"""Watches and `observe` that are cancelled, closed or started at unfavourable moments.
+
+`store` is a `FakeStore`, a gRPC server in this process, whose calls wait while its event `may_proceed` is cleared.
+"""
 
 from __future__ import annotations
 

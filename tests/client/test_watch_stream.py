@@ -1,4 +1,8 @@
-"""Many watches on one stream: each has what it would have alone."""
+"""Many watches on one stream: each has what it would have alone.
+
+The fixture `endpoint` runs a test on raftkv and on etcd. `node` is the address of a one-node cluster. `store` is a
+`FakeStore`, a gRPC server in this process, whose calls wait while its event `may_proceed` is cleared.
+"""
 
 from __future__ import annotations
 

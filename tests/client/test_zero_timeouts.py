@@ -1,4 +1,7 @@
-"""`timeout=0` waits for a server's response, but for no other process."""
+"""`timeout=0` waits for a server's response, but for no other process.
+
+A *place* is a lock, a leadership or a slot of a semaphore. The fixture `endpoint` runs a test on raftkv and on etcd.
+"""
 
 import asyncio
 import uuid

@@ -1,4 +1,7 @@
-"""How a caller spends its time on several endpoints, and the error of a call that none has served."""
+"""How a caller spends its time on several endpoints, and the error of a call that none has served.
+
+A `Caller` makes the blocking gRPC calls of the command line.
+"""
 
 import threading
 import time

@@ -1,4 +1,7 @@
-"""A password or a key that is given in the wrong form is refused at once, and no error quotes it."""
+"""A password or a key that is given in the wrong form is refused at once, and no error quotes it.
+
+docs/glossary.md explains *tie-breaker*.
+"""
 
 import base64
 import traceback

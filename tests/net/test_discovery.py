@@ -1,4 +1,8 @@
-"""Which endpoints a client learns from a member list."""
+"""Which endpoints a client learns from a member list.
+
+A *given* endpoint is one that the program has named. One that *needs proof* is used only after its server has named
+the client's cluster.
+"""
 
 from __future__ import annotations
 

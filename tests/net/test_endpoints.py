@@ -1,3 +1,8 @@
+"""Parsing the endpoints that users give to the client and the commands.
+
+docs/glossary.md explains *namespace*.
+"""
+
 from __future__ import annotations
 
 import pytest

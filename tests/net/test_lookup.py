@@ -1,4 +1,8 @@
-"""Remembered addresses, with the C library's resolver and name servers of our own."""
+"""Remembered addresses, with the C library's resolver and name servers of our own.
+
+`with_resolver` runs a test in a process with name servers that the test controls. `relays_to` puts TCP relays with
+adjustable faults before servers.
+"""
 
 import ast
 import asyncio

@@ -1,4 +1,7 @@
-"""The translation of keys. Messages are generated from the proto files, so a new field with a key cannot be missed."""
+"""The translation of keys for a namespace, which is a prefix that a client puts before all its keys.
+
+Messages are generated from the proto files, so a new field with a key cannot be missed.
+"""
 
 from __future__ import annotations
 

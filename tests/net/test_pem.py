@@ -1,4 +1,4 @@
-"""Where the temporary copy of a private key lives."""
+"""The temporary copy of a private key stays in memory, or else in a private directory."""
 
 import os
 import sys

@@ -1,4 +1,8 @@
-"""The rule that decides whether another cluster is a restore. `tests/cli/test_same_cluster.py` has real servers."""
+"""The rule that decides whether another cluster is a restore. `tests/cli/test_same_cluster.py` has real servers.
+
+A client follows another cluster at its endpoints only if that was restored from its own. `raftkv.net.same_cluster`
+defines *neighbour*.
+"""
 
 import random
 

@@ -1,4 +1,7 @@
-"""Addresses of the tie-breaker record."""
+"""Addresses of the tie-breaker record.
+
+docs/glossary.md explains *tie-breaker*.
+"""
 
 from __future__ import annotations
 

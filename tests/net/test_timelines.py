@@ -1,4 +1,8 @@
-"""The rule by which a client finds out that history it has seen is gone."""
+"""The rule by which a client finds out that history it has seen is gone.
+
+A restore, `--force-new-cluster` or a start from copied files begins a new *timeline*. Its *branch* is the last
+revision that it shares with the previous one. The *founder* is a random number that identifies a cluster.
+"""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""`raftkv doctor` on real nodes: no finding for healthy ones, and one for each kind of problem."""
+"""`raftkv doctor` on real nodes: no finding for healthy ones, and one for each kind of problem.
+
+The command checks a cluster's health, and a *finding* is a problem that it reports.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Embedded members with a secret list http:// peer URLs, at which they use TLS."""
+"""Embedded members with a secret list http:// peer URLs, at which they use TLS.
+
+An embedded member is one that an application starts with `raftkv.member`. The doctor is the health check `raftkv
+doctor`. docs/glossary.md explains *secret*.
+"""
 
 import json
 

@@ -1,4 +1,8 @@
-"""The findings of doctor for a cluster that is weeks old, and commands that resolve them."""
+"""The findings of doctor for a cluster that is weeks old, and commands that resolve them.
+
+The doctor is the health check `raftkv doctor`. A drill (`raftkv drill`) injects faults into a running cluster. The
+flight record is a node's own list of elections and failures.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The doctor, the metrics and the client's error, with a real node."""
+"""Warnings about expiring client certificates, empty passwords and open ports, with a real node.
+
+They appear in `raftkv doctor`, in the metrics, and in the client's error. A *side* is a server with the tokens of its
+users.
+"""
 
 import json
 import ssl

@@ -1,4 +1,8 @@
-"""The doctor, `--may-stop` and the metrics agree about real broken links, and about a real record that is full."""
+"""`raftkv doctor`, its flag `--may-stop` and the metrics agree about broken links and a full tie-breaker.
+
+Their *verdict* is red if the cluster would not survive the next failure. The tie-breaker is a *record* outside the
+cluster that lets half of the voters continue, which is called a takeover.
+"""
 
 import json
 import re

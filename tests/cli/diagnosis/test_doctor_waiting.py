@@ -1,4 +1,7 @@
-"""`raftkv doctor --may-stop NAME --wait LIMIT` waits only if that can help."""
+"""`raftkv doctor --may-stop NAME --wait LIMIT` waits only if that can help.
+
+`healthy` builds the reports of a healthy cluster, and `without` those with one dead member.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Follows the advice of `raftkv doctor` on real nodes in zones, and then kills each zone."""
+"""Follows the advice of `raftkv doctor` on real nodes in zones, and then kills each zone.
+
+A vote *moves* when the leader swaps a voter and a learner. It is *held* while the leader leaves a learner unpromoted
+because of its zone. docs/glossary.md explains *tie-breaker*.
+"""
 
 from __future__ import annotations
 

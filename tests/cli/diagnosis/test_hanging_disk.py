@@ -1,4 +1,8 @@
-"""All diagnoses agree about a former leader whose disk still hangs."""
+"""All diagnoses agree about a former leader whose disk still hangs.
+
+Its *record* is the list of elections and failures that `raftkv why` reads. The doctor is the health check `raftkv
+doctor`. A drill (`raftkv drill`) injects faults into a running cluster.
+"""
 
 from __future__ import annotations
 

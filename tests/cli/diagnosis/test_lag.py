@@ -1,4 +1,7 @@
-"""Everything that asks whether a member has caught up, on real members that are seconds but few entries behind."""
+"""Everything that asks whether a member has caught up, on real members that are seconds but few entries behind.
+
+The doctor is the health check `raftkv doctor`.
+"""
 
 from __future__ import annotations
 

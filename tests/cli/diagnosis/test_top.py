@@ -1,4 +1,7 @@
-"""`raftkv top` on real nodes: once for a file, and live on a terminal."""
+"""`raftkv top` on real nodes: once for a file, and live on a terminal.
+
+A drill (`raftkv drill`) injects faults into a running cluster. `healthy` builds the reports of a healthy cluster.
+"""
 
 from __future__ import annotations
 

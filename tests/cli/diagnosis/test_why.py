@@ -1,4 +1,8 @@
-"""`raftkv why` with data directories of recorded runs, with servers other than raftkv, and with invalid arguments."""
+"""`raftkv why` with data directories of recorded runs, with servers other than raftkv, and with invalid arguments.
+
+The command explains failovers from the *flight records*, in which each node lists its elections and failures.
+`silent_endpoint` accepts connections, but never responds.
+"""
 
 from __future__ import annotations
 

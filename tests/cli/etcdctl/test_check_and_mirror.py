@@ -1,4 +1,7 @@
-"""`raftkv check perf` and `raftkv make-mirror`, compared with etcdctl on a real etcd."""
+"""`raftkv check perf` and `raftkv make-mirror`, compared with etcdctl on a real etcd.
+
+docs/glossary.md explains *namespace*. `etcd_pair` has one empty etcd for each tool.
+"""
 
 from __future__ import annotations
 

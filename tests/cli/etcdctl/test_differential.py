@@ -3,6 +3,8 @@
 Ids differ between two servers and times between two calls. Both are replaced by words before the comparison. raftkv prints
 what etcdctl 3.7 prints, and the etcdctl here is 3.4 or 3.5: later columns and fields are removed, and `test_printers.py`
 has them. The lines of tables and the names in `txn -w json` depend on the version of etcdctl, and are converted.
+
+`etcd_pair` has one empty etcd for each tool.
 """
 
 from __future__ import annotations

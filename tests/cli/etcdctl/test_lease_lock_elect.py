@@ -1,5 +1,7 @@
 """`raftkv lease|lock|elect` compared with etcdctl on the same real etcd: equal output, equal exit codes, and no keys
 left.
+
+`quiet_etcd` is an etcd in which no lease expires.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""`raftkv snapshot`, `alarm` and `defrag` compared with etcdctl on a real etcd: equal output, exit codes and texts."""
+"""`raftkv snapshot`, `alarm` and `defrag` compared with etcdctl on a real etcd: equal output, exit codes and texts.
+
+`quiet_etcd` is an etcd in which no lease expires.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
 """`raftkv member` compared with etcdctl on a real etcd, and `member replace` on raftkv, which puts a new node in place
 of a dead one.
+
+`etcd_pair` has one empty etcd for each tool.
 """
 
 from __future__ import annotations

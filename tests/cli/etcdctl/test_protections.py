@@ -1,4 +1,8 @@
-"""Commands protect their user from a lost lock, a range that was not meant, and errors that explain nothing."""
+"""Commands protect their user from a lost lock, a range that was not meant, and errors that explain nothing.
+
+docs/glossary.md explains *namespace*. A *side* is a server with the tokens of its users. `relays_to` puts TCP relays
+with adjustable faults before servers.
+"""
 
 from __future__ import annotations
 

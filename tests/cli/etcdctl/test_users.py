@@ -1,6 +1,8 @@
 """`raftkv user`, `role` and `auth` compared with etcdctl, each on its own real etcd: equal output, equal exit codes.
 
 `role get root` is left out: its output is that of etcdctl 3.5, while 3.4 prints nothing.
+
+`etcd_pair` has one empty etcd for each tool.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""`raftkv watch` compared with `etcdctl watch` on the same real etcd: equal output, equal exit codes."""
+"""`raftkv watch` compared with `etcdctl watch` on the same real etcd: equal output, equal exit codes.
+
+`quiet_etcd` is an etcd in which no lease expires.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Exports, imports and their undo, with raftkv and with etcd."""
+"""Exports, imports and their undo, with raftkv and with etcd.
+
+An import with `--prune` also deletes the keys that its source lacks. Evictable keys are those that a full store may
+delete. docs/glossary.md explains *namespace*. `call` runs a command at a server, once with raftkv and once with etcd.
+"""
 
 from __future__ import annotations
 

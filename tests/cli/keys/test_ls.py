@@ -1,3 +1,8 @@
+"""`raftkv ls`, which lists keys as folders, and `raftkv put --ttl`.
+
+`call` runs a command at a server, once with raftkv and once with etcd.
+"""
+
 from __future__ import annotations
 
 import json

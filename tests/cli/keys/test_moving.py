@@ -1,4 +1,8 @@
-"""Imports, prunes and undos beside queues and schedules, and the move of those to another store."""
+"""Imports, prunes and undos beside queues and schedules, and the move of those to another store.
+
+A *prune* is an import that also deletes the keys that its source lacks. Schedules are periodic jobs. docs/glossary.md
+explains *namespace*. `call` runs a command at a server, once with raftkv and once with etcd.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Files as people save them, without a server."""
+"""The file formats that `raftkv import` reads, as editors save them. No server is needed.
+
+A *spool* sorts the rows of an import in temporary files.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Flags of scheduled drills."""
+"""Flags of scheduled drills.
+
+A drill (`raftkv drill`) injects faults into a running cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The commands say how to reach the local cluster."""
+"""The commands say how to reach the local cluster.
+
+The doctor is the health check `raftkv doctor`.
+"""
 
 import shlex
 from urllib.request import urlopen

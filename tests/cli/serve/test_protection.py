@@ -1,4 +1,7 @@
-"""A setting that asks for protection gives it, or stops the start."""
+"""A flag that asks for TLS or authentication takes effect, or stops the start.
+
+docs/glossary.md explains *tie-breaker*.
+"""
 
 from __future__ import annotations
 

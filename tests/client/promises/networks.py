@@ -1,4 +1,4 @@
-"""What a generated program does while its network goes bad. The store is healthy, so no call may fail."""
+"""The steps of a generated program while its network goes bad. The store is healthy, so no call may fail."""
 
 from __future__ import annotations
 

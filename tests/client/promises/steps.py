@@ -1,4 +1,4 @@
-"""What a generated program does: public calls, mixed with garbage, signals, cancellations and forks.
+"""The steps of a generated program: public calls, mixed with garbage, signals, cancellations and forks.
 
 Any call may fail with a `RequestError`, because members hang meanwhile. It must end in time, and leave nothing.
 """

@@ -1,4 +1,7 @@
-"""Calls end on any thread, and blocks end after any interrupt."""
+"""Calls end on any thread, and blocks end after any interrupt.
+
+docs/glossary.md explains *mirror*. `node` is the address of a one-node cluster.
+"""
 
 from __future__ import annotations
 

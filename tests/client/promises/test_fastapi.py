@@ -1,4 +1,7 @@
-"""A web service whose visitors leave in the middle of a stream of events."""
+"""A web service whose visitors leave in the middle of a stream of events.
+
+docs/glossary.md explains *mirror*. `node` is the address of a one-node cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One seed of the generator for each kind of client."""
+"""Random programs use the client, with one seed for each kind of client. `rounds.py` generates them."""
 
 from __future__ import annotations
 

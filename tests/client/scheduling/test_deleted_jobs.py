@@ -1,4 +1,7 @@
-"""A deleted job does not begin, and its end is no failure."""
+"""A deleted job does not begin, and its end is no failure.
+
+A worker *claims* a job with a key on its lease. The fixture `endpoint` runs a test on raftkv and on etcd.
+"""
 
 import asyncio
 import uuid

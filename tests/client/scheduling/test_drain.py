@@ -1,4 +1,7 @@
-"""`drain` runs the jobs that are ready, and fails with them, on etcd and on raftkv."""
+"""`drain` runs the jobs that are ready, and fails with them, on etcd and on raftkv.
+
+`node` is the address of a one-node cluster.
+"""
 
 import asyncio
 import threading

@@ -1,4 +1,8 @@
-"""A schedule with new times begins at the change. One with the same times makes up for missed periods."""
+"""A schedule with new times begins at the change. One with the same times makes up for missed periods.
+
+A schedule runs a job once per period. An *edit* is a deployment that changes its times. The fixture `kv` runs a test
+on raftkv and on etcd.
+"""
 
 from __future__ import annotations
 

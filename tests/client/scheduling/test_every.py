@@ -1,4 +1,7 @@
-"""Periodic jobs on etcd and on raftkv."""
+"""Periodic jobs on etcd and on raftkv.
+
+`node` is the address of a one-node cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A queue leaves the program's own keys alone, also those below its prefixes."""
+"""A queue leaves the program's own keys alone, also those below its prefixes.
+
+The fixture `kv` runs a test on raftkv and on etcd.
+"""
 
 import uuid
 

@@ -1,4 +1,7 @@
-"""Jobs and runs stay with the parent process after a fork."""
+"""Jobs and runs stay with the parent process after a fork.
+
+`node` is the address of a one-node cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Counting and listing many jobs, on etcd and on raftkv."""
+"""Counting and listing many jobs, on etcd and on raftkv.
+
+A worker *claims* a job with a key on its lease.
+"""
 
 import uuid
 

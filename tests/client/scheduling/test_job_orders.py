@@ -1,4 +1,9 @@
-"""What only happens if the store hands out the jobs. `test_jobs.py` and `test_job_queue.py` cover both ways."""
+"""Job queues on a store that chooses the jobs for its workers.
+
+An *order* is a worker's request for its next jobs. On etcd, workers search for jobs instead. `test_jobs.py` and
+`test_job_queue.py` cover both ways. A worker *claims* a job with a key on its lease. `node` is the address of a
+one-node cluster.
+"""
 
 import asyncio
 import contextlib

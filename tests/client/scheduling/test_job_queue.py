@@ -1,4 +1,7 @@
-"""Delays, IDs, attempts, time limits and the listing of jobs, on etcd and on raftkv."""
+"""Delays, IDs, attempts, time limits and the listing of jobs, on etcd and on raftkv.
+
+A worker *claims* a job with a key on its lease. `node` is the address of a one-node cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""One worker serves several queues in order."""
+"""One worker serves several queues in order.
+
+The fixture `endpoint` runs a test on raftkv and on etcd.
+"""
 
 import asyncio
 import uuid

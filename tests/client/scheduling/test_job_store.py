@@ -1,4 +1,8 @@
-"""The requests of job queues, without a server."""
+"""The requests of job queues, without a server.
+
+The *notes* of a job record its earlier interruptions and failures. `raftkv.client.scheduling.job_store` has the layout
+of the keys. A worker *claims* a job with a key on its lease.
+"""
 
 from __future__ import annotations
 

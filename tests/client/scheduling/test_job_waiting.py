@@ -1,4 +1,7 @@
-"""`queue.wait` returns when a job has left its queue, and never takes a failure for a success."""
+"""`queue.wait` returns when a job has left its queue, and never takes a failure for a success.
+
+The fixture `endpoint` runs a test on raftkv and on etcd.
+"""
 
 import asyncio
 import pickle

@@ -1,4 +1,7 @@
-"""A few rounds of `machine_kills.py`, which also measures delays."""
+"""A few rounds of `machine_kills.py`, which also measures delays.
+
+It kills the processes that run a periodic job and a job queue.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The periods of schedules."""
+"""The periods of schedules, which run a job once per period, and the state that is stored about the last run."""
 
 from __future__ import annotations
 

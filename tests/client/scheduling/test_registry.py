@@ -1,4 +1,7 @@
-"""The names of schedules, and the records about them."""
+"""The names of schedules, and the records about them.
+
+A schedule runs a function once per period. The fixture `kv` runs a test on raftkv and on etcd.
+"""
 
 from __future__ import annotations
 

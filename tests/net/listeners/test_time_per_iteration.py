@@ -1,4 +1,7 @@
-"""Many new connections or streams are spread over iterations of the event loop, and idle ones delay nobody."""
+"""Many new connections or streams are spread over iterations of the event loop, and idle ones delay nobody.
+
+A *turn* is one iteration, and a *step* is a piece of work, such as a part of a TLS handshake, that waits for one.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Requests that arrive slowly or never completely, and the memory that they hold."""
+"""Requests that arrive slowly or never completely, and the memory that they hold.
+
+An upload *finds room* if the member's memory budget can hold it. The *weight* of a connection is the memory that is
+attributed to it. `raftkv.system.memory_budget` defines *short* and *critical*. A `Target` is the member under test,
+with the token for its calls.
+"""
 
 from __future__ import annotations
 
