@@ -1,4 +1,4 @@
-"""What the tests of the node share: cores, commands, and ports that a test can hold up.
+"""Helpers for the tests of the node: Raft cores, commands, and ports (log, applier, transport) that a test can pause.
 
 A `Member` is a whole node: real core, real state machine, and ports that run on the loop, where a test decides when a save
 completes, when something is applied, and which messages arrive.

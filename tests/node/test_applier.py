@@ -1,4 +1,8 @@
-"""applier: the state machine's thread does its work in order and reports everything, its own failure included."""
+"""The applier, whose thread applies entries to the state machine in order, and reports results and its own failure.
+
+`upkeep` does the state machine's deferred work, such as compaction. `wanted` names the proposer whose batches get
+responses. `batch` builds a log entry from commands.
+"""
 
 from __future__ import annotations
 

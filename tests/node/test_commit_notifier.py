@@ -1,4 +1,4 @@
-"""News of a commit alone waits for the next append, and for nobody whose clients wait."""
+"""A message with only a new commit index waits for the next append, unless the follower's clients wait for it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""compaction: what stays in the log for followers that lag, and what a restart needs."""
+"""Compaction of the Raft log keeps entries for followers that lag, and those that a restart needs.
+
+A log's *base* is the last entry that was compacted away.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The event loop stops its small work after a few waits for the disk, but not because the host is busy."""
+"""The event loop stops its small work after a few waits for the disk, but not because the host is busy.
+
+Small work is what the event loop applies or reads itself, instead of the apply thread. `wanted` names the proposer
+whose batches get responses. `batch` builds a log entry from commands, and `apply` applies commands as the next one.
+"""
 
 from functools import partial
 

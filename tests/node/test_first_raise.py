@@ -1,4 +1,7 @@
-"""A leader raises a low cluster version before it appends any other command."""
+"""A leader raises a low cluster version before it appends any other command.
+
+The *raise* is the log entry that sets a higher cluster version, which enables newer features.
+"""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""hashes: one at a time, shared by those who ask for the same; whoever gives up leaves nothing behind."""
+"""Hashes of the whole state are computed one at a time, shared by equal requests, and dropped without callers."""
 
 from __future__ import annotations
 

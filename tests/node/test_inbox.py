@@ -1,4 +1,4 @@
-"""inbox: nothing posted is lost, whoever posts it, and a burst costs one wake-up."""
+"""The inbox, a queue of events from any thread to the event loop: no event is lost, and a burst costs one wake-up."""
 
 from __future__ import annotations
 

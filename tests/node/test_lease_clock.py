@@ -1,4 +1,7 @@
-"""node.lease_duty: the leader lets time pass, and nobody else does."""
+"""The replicated clock by which leases expire: only the leader advances it, with entries in the log.
+
+The members run in this process. While `is_held` is set, a member's log or applier (its state machine) is paused.
+"""
 
 from __future__ import annotations
 

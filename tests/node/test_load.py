@@ -1,4 +1,7 @@
-"""Writes are slowed down for a member only while that can help it."""
+"""Writes are slowed down for a member only while that can help it.
+
+This lets a member apply its backlog of committed entries. docs/glossary.md explains *tie-breaker*.
+"""
 
 from types import SimpleNamespace
 

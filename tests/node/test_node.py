@@ -1,4 +1,8 @@
-"""node: what its clients are told, through elections and deadlines, and at its end."""
+"""The responses of a single node to its clients, through elections and deadlines, and when it stops.
+
+An incarnation is the number of a node's start. The members run in this process. While `is_held` is set, a member's log
+or applier (its state machine) is paused. `batch` builds a log entry from commands.
+"""
 
 from __future__ import annotations
 

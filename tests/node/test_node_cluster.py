@@ -1,4 +1,7 @@
-"""node: three of them, through elections, hung disks and hand-overs."""
+"""Three nodes in one process, through elections, hung disks and transfers of leadership.
+
+The members run in this process. While `is_held` is set, a member's log or applier (its state machine) is paused.
+"""
 
 from __future__ import annotations
 

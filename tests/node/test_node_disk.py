@@ -1,4 +1,9 @@
-"""node: promises wait for the disk, a failed disk ends them, and snapshots take the log's place in the right order."""
+"""Votes and acknowledgements wait for the disk, a failed disk ends them, and snapshots replace the log in order.
+
+A *save* is one write of entries and hard state to the log's disk. A log's *base* is the last entry that was compacted
+away. The members run in this process. While `is_held` is set, a member's log or applier (its state machine) is paused.
+`batch` builds a log entry from commands.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""What a node concludes from the events of its links."""
+"""A node's conclusions from the events of its links to peers.
+
+A follower *objects* to a leader whose link is much slower than the others. A link is *short* if its round trip is
+small.
+"""
 
 from pathlib import Path
 

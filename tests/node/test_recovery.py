@@ -1,4 +1,8 @@
-"""recovery: what a crash may leave in log and state machine, and what is made of it."""
+"""Recovery after a crash, from a log and a state machine that may disagree.
+
+A *save* is one write of entries and hard state to the log's disk. A log's *base* is the last entry that was compacted
+away. `batch` builds a log entry from commands.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""recovery of a node that joined a cluster which was there before: its first membership is in its log, not in its state."""
+"""Recovery of a node that has joined an existing cluster: its first membership is in its log, not in its state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""snapshots: a transfer for each follower, truth to Raft about what arrived, and no files left lying about."""
+"""Sending and receiving snapshots: one transfer for each follower, a correct report to Raft, and no leftover files.
+
+`Courier` is the fake transport. A log's *base* is the last entry that was compacted away. docs/glossary.md explains
+*spare*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Keys with a TTL end by the time that has passed, whatever a minority of the wall clocks shows."""
+"""Keys with a TTL end by the time that has passed, whatever a minority of the wall clocks shows.
+
+The leader estimates this time, also across a *stop* of all members, and writes it into the log as an *advance* of the
+replicated clock. `batch` builds a log entry from commands. `left` returns a lease's TimeToLive response.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The requests to the tie-breaker's record: one at a time, read again after an unknown outcome."""
+"""The requests to the tie-breaker's record: one at a time, read again after an unknown outcome.
+
+The tie-breaker is a small record outside the cluster that lets half of the voters continue. A *probe* checks that it
+can be written. The flight record is a node's own list of elections and failures.
+"""
 
 from __future__ import annotations
 

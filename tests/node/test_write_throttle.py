@@ -1,4 +1,8 @@
-"""Writes are slowed down for the backlog of any member, but not for long for a broken one."""
+"""Writes are slowed down for the backlog of any member, but not for long for a broken one.
+
+A member's *backlog* is the committed entries that it has yet to apply. `raftkv.node.write_throttle` defines *left
+behind*. docs/glossary.md explains *spare*.
+"""
 
 from __future__ import annotations
 

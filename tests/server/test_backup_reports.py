@@ -1,3 +1,5 @@
+"""A member keeps the last report of each backup process, for `raftkv doctor` and the metrics."""
+
 from __future__ import annotations
 
 from types import SimpleNamespace

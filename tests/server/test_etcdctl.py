@@ -2,6 +2,8 @@
 
 The output is compared with that for a real etcd, and with output recorded from etcd 3.4.23. Ids, terms, sizes and times
 are replaced by words. Revisions count from the start of the test.
+
+The fixture `node` runs a test on each node of a cluster of three.
 """
 
 from __future__ import annotations

@@ -1,5 +1,7 @@
 """The flags of `raftkv serve`: errors in one line with the allowed values, and environment variables in place of
 flags.
+
+A drill (`raftkv drill`) injects faults into a running cluster. docs/glossary.md explains *secret*.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Which flags get the note about a second cluster. `tests/docs/test_empty_disks.py` has real nodes."""
+"""Which flags get the note about a second cluster. `tests/docs/test_empty_disks.py` has real nodes.
+
+That is an empty cluster which a member would create by mistake after the loss of its disk. A *note* is the mildest
+finding of `raftkv doctor`. docs/glossary.md explains *tie-breaker*. `healthy` builds the reports of a healthy cluster.
+"""
 
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,4 +1,8 @@
-"""A stopping member moves many clients gradually, and few at once."""
+"""A stopping member moves many clients gradually, and few at once.
+
+docs/glossary.md explains *tie-breaker*. A `Group` (made by `cluster`) has Raft cores without I/O, whose messages and
+ticks the test controls.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""The table of what a member does about a peer that contradicts it."""
+"""The table that decides whether a member stops for a peer that contradicts its history.
+
+A *stranger* is a peer whose cluster was created separately, and so has another *founder*. A *survivor* has used
+`--force-new-cluster`. See `raftkv.server.history_conflicts`. `raftkv.lineage` defines *lineage* and *mark*.
+docs/glossary.md explains *tie-breaker*.
+"""
 
 from __future__ import annotations
 

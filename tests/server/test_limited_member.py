@@ -1,4 +1,8 @@
-"""A member whose clients ask for more than its memory limit."""
+"""A member whose clients ask for more than its memory limit.
+
+The *budget* is the part of that limit which requests may use. The doctor is the health check `raftkv doctor`.
+docs/glossary.md explains *mirror*. A `Target` is the member under test, with the token for its calls.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""A member of 176 MiB stays below that, keeps a bystander, and afterwards serves what it served before."""
+"""A member of 176 MiB stays below that, keeps a bystander, and afterwards serves what it served before.
+
+The *bystander* is an ordinary client beside those that demand too much. A `Target` is the member under test, with the
+token for its calls.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Every method, with a large request and large responses, is left open. The memory that stays must be counted."""
+"""Every method, with a large request and large responses, is left open. The memory that stays must be counted.
+
+A `Target` is the member under test, with the token for its calls.
+"""
 
 from __future__ import annotations
 

@@ -1,3 +1,8 @@
+"""The report of nodes that serve other data under this cluster's ID, as in a split brain.
+
+A roster is the member table that one node sends to another.
+"""
+
 from __future__ import annotations
 
 from raftkv.pb import peer_pb2

@@ -1,4 +1,7 @@
-"""A planned restart of a busy member with TLS and users takes nothing from clients that have one address."""
+"""A planned restart of a busy member with TLS and users takes nothing from clients that have one address.
+
+docs/glossary.md explains *namespace*. `production` runs three members with TLS and users, called a *site*.
+"""
 
 import asyncio
 import os

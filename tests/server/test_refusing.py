@@ -1,4 +1,7 @@
-"""What clients, balancers and monitors see of a follower whose disk hangs."""
+"""A follower whose disk hangs refuses requests, as clients, balancers and monitors see it.
+
+A drill (`raftkv drill`) injects faults into a running cluster.
+"""
 
 from contextlib import closing
 from urllib.error import HTTPError

@@ -1,4 +1,7 @@
-"""Stopping nodes: signals, a cluster without a leader, a node without a quorum, and a disk that fails."""
+"""Stopping nodes: signals, a cluster without a leader, a node without a quorum, and a disk that fails.
+
+A drill (`raftkv drill`) injects faults into a running cluster.
+"""
 
 from __future__ import annotations
 

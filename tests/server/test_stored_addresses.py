@@ -1,4 +1,7 @@
-"""A member restarts without name servers, but takes no remembered address as proof of where it runs."""
+"""A member restarts without name servers, but takes no remembered address as proof of where it runs.
+
+`with_resolver` runs a test in a process with name servers that the test controls.
+"""
 
 import asyncio
 import json

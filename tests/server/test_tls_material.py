@@ -1,4 +1,7 @@
-"""TLS on the client port: accepted clients, protocol versions, and certificates that change while the node runs."""
+"""TLS on the client port: accepted clients, protocol versions, and certificates that change while the node runs.
+
+`hanging` replaces files by named pipes, which block every `open`.
+"""
 
 from __future__ import annotations
 

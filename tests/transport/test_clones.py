@@ -1,4 +1,7 @@
-"""A second process with a member's data is refused, and nothing is recorded about it."""
+"""A second process with a member's data is refused, and nothing is recorded about it.
+
+Such a process is a *clone*. A *run* lasts from one start of a member to the next.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Rosters over real gRPC on loopback: who was removed is told, who was left behind learns, changes reach the leader."""
+"""Nodes exchange *rosters* (their member tables) over real gRPC on loopback.
+
+A removed node learns of its removal, a node that was down learns the members, and changes reach the leader.
+`OneHistory` replaces the comparison of the members' histories.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""evidence: a refused connection tells that a process is dead, unless its peer port shows that it lives."""
+"""A refused connection proves that a peer's process is dead, unless its peer port shows that it lives."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Large messages: they travel in pieces, heartbeats overtake them, and both nodes learn of their progress."""
+"""Large messages: they travel in pieces, heartbeats overtake them, and both nodes learn of their progress.
+
+A link is *short* if its round trip is small.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A peer's bytes have the same effect with the short way for lone messages, and without it."""
+"""A peer's bytes have the same effect with the fast path ("short way") for single messages, and without it."""
 
 from __future__ import annotations
 

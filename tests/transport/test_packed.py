@@ -1,4 +1,7 @@
-"""Packed messages travel in valid protobuf frames, and are checked like other messages."""
+"""Packed messages travel in valid protobuf frames, and are checked like other messages.
+
+A *packed* message is a frequent Raft message in a fixed binary layout.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Streams between peers: with nodes that run on gRPC's library, with peers that do not read, and with such as give no sign of life."""
+"""Streams between peers: with nodes that run on gRPC's library, with peers that do not read, and with such as give no sign of life.
+
+A `Hello` is the first message of the handshake.
+"""
 
 from __future__ import annotations
 

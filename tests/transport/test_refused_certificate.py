@@ -1,3 +1,5 @@
+"""A member whose certificate a peer refuses reports the reason."""
+
 from __future__ import annotations
 
 import asyncio

@@ -1,4 +1,7 @@
-"""With the default timeouts, a cluster works on slow, long and lossy links."""
+"""With the default timeouts, a cluster works on slow, long and lossy links.
+
+docs/glossary.md explains *watchdog*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Peers over real gRPC on loopback: who may connect, what arrives, what a broken connection reports."""
+"""Peers over real gRPC on loopback: who may connect, what arrives, what a broken connection reports.
+
+An incarnation is the number of a node's start. `OneHistory` replaces the comparison of the members' histories.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""What answers at a peer's address may be anything: bytes that cannot be read are that peer's failure and nobody else's."""
+"""A malformed response from a peer's address counts as a failure of that peer alone.
+
+A roster is the member table that one node sends to another.
+"""
 
 from __future__ import annotations
 

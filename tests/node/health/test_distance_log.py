@@ -1,3 +1,5 @@
+"""The log line which says that a distant voter has made the election timeout longer."""
+
 from __future__ import annotations
 
 import logging

@@ -1,4 +1,7 @@
-"""succession: the heirs of a dead leader take turns, and nobody campaigns who is not one."""
+"""When the leader's process dies, its successors campaign in order of rank, and no other node does.
+
+The successors, or *heirs*, are the other voters. They do not wait for the election timeout.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""What a node puts on record, and how often."""
+"""The events that a node writes to its flight record, a list of its elections and failures, and how often.
+
+A *run* lasts from one start of the node to the next. docs/glossary.md explains *tie-breaker*. A `Group` (made by
+`cluster`) has Raft cores without I/O, and `settle` delivers their messages until none is left.
+"""
 
 from __future__ import annotations
 

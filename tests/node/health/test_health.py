@@ -1,4 +1,7 @@
-"""node: what is a sickness, when it begins and when it ends."""
+"""The problems that make a node unhealthy, and when they begin and end.
+
+Watchdogs check the disk, the apply thread and the event loop.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A member is isolated only if it has lost contact, and the others might serve."""
+"""A member is isolated only if it has lost contact, and the others might serve.
+
+An *isolated* member sends its clients to other members. docs/glossary.md explains *tie-breaker*.
+"""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,8 @@
-"""The lag that a leader measures, in virtual time."""
+"""The lag that a leader measures, in virtual time.
+
+docs/glossary.md explains *backlog*. A `Group` (made by `cluster`) has Raft cores without I/O, and `settle` delivers
+their messages until none is left.
+"""
 
 from __future__ import annotations
 

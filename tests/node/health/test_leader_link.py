@@ -1,4 +1,8 @@
-"""A follower objects to a leader with a slow link only if its other links are much better."""
+"""A follower objects to a leader with a slow link only if its other links are much better.
+
+If a quorum *objects*, it ignores the leader and elects another one. Before that, a follower measures its other links
+with pings, in a *trial*.
+"""
 
 import heapq
 import itertools

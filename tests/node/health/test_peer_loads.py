@@ -1,4 +1,8 @@
-"""A leader gives up its role for a stall only if a follower has stalled much less."""
+"""A leader gives up its role for a stall only if a follower has stalled much less.
+
+A member's *strain* is its longest recent stall, as a multiple of its limit. The *severity* says how unhealthy a node
+is. docs/glossary.md explains *backlog*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Time limits follow only the links that might be needed."""
+"""Time limits follow only the links that might be needed.
+
+`raftkv.node.health.round_trips` defines *remote*.
+"""
 
 import pytest
 

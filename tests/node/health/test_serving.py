@@ -1,4 +1,7 @@
-"""A member refuses late, and ends a stream early only if its client resumes it."""
+"""A member refuses late, and ends a stream early only if its client resumes it.
+
+A member is *impaired* after a short stall, and *refusing* after a long one; see `raftkv.node.health.serving`.
+"""
 
 import pytest
 

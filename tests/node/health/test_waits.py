@@ -1,4 +1,7 @@
-"""A follower is impaired if it waits much longer than its leader."""
+"""A follower is impaired if it waits much longer than its leader.
+
+An *impaired* member sends away the clients that will try elsewhere. `raftkv.node.health.waits` defines the *wait*.
+"""
 
 from types import SimpleNamespace
 

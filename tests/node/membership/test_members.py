@@ -1,4 +1,7 @@
-"""members: which changes would endanger the quorum, and how an outcome that got lost is looked for."""
+"""Changes of the members: those that would endanger the quorum are refused, and a lost outcome is looked up.
+
+`raftkv.state.machine.promised_votes` defines *promised vote*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who is being added can be reached before it is a member: its vote may be needed for that."""
+"""A *pending* member, whose addition is in the log but not applied, can be reached: its vote may be needed for that."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The rule that places the leader."""
+"""The rule that decides which voter should lead.
+
+`raftkv.node.membership.placement` defines *near*.
+"""
 
 import pytest
 

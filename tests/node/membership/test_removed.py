@@ -1,4 +1,7 @@
-"""A member that learns of its removal tells its clients the truth about their writes."""
+"""A member that learns of its removal tells its clients the truth about their writes.
+
+An incarnation is the number of a node's start. `batch` builds a log entry from commands.
+"""
 
 from __future__ import annotations
 

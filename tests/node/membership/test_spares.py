@@ -1,4 +1,9 @@
-"""Which members vote in a cluster that keeps a number of voters."""
+"""Which members vote in a cluster that keeps a number of voters.
+
+A *spare* is a learner that can replace a voter. A `Standing` has what the leader has measured about one member, and a
+*site* is a zone. `raftkv.node.membership.spares` defines *gone*, *lost* and *safe*. docs/glossary.md explains
+*tie-breaker*.
+"""
 
 from __future__ import annotations
 

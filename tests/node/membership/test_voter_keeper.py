@@ -1,4 +1,8 @@
-"""The leader enlarges the quorum only directly after an answer of the learner."""
+"""The leader enlarges the quorum only directly after an answer of the learner.
+
+Its *probation* is the time for which a learner that has returned must answer without interruption. A `Group` (made by
+`cluster`) has Raft cores without I/O, whose messages and ticks the test controls.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""What a node measures and remembers about the members, and when it therefore changes the voters."""
+"""A node's measurements of the members, and the changes of the voters that follow from them.
+
+A *probation* is the time for which a learner that has returned must answer without interruption. A *site* is a zone. A
+member's profile has its limits and flags, which it sends to its peers. `raftkv.node.membership.spares` defines *safe*.
+docs/glossary.md explains *tie-breaker* and *spare*. A `Group` (made by `cluster`) has Raft cores without I/O, and
+`settle` delivers their messages until none is left.
+"""
 
 from __future__ import annotations
 

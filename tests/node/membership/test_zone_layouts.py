@@ -1,6 +1,9 @@
 """The properties of the rule that chooses the voters, in every state of every small layout.
 
 A search of all subsets is the judge here, and shares no code with the rule.
+
+Voters are *safe* if a quorum is left after the loss of any one zone. `raftkv.node.membership.spares` defines *gone*
+and *lost*. docs/glossary.md explains *tie-breaker*.
 """
 
 from dataclasses import dataclass, replace

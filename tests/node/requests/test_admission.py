@@ -1,4 +1,7 @@
-"""A lasting flood of writes is refused. Bursts and other connections are not."""
+"""A lasting flood of writes is refused. Bursts and other connections are not.
+
+*Admission* is the check that refuses writes at their arrival while the node is overloaded.
+"""
 
 from __future__ import annotations
 

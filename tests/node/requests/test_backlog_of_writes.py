@@ -1,4 +1,7 @@
-"""Which waiting writes make a node check its health and pace at each tick."""
+"""Which waiting writes make a node check its health and pace at each tick.
+
+Such writes are called a *backlog*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""What a node proposes and confirms while its state machine has a backlog."""
+"""The proposals and lease renewals of a node whose state machine has a backlog of committed entries to apply.
+
+The members run in this process. While `is_held` is set, a member's log or applier (its state machine) is paused.
+"""
 
 import asyncio
 

@@ -1,4 +1,10 @@
-"""Costly writes enter the log in turns. The state machines are held, so each test sees what one turn contains."""
+"""Costly writes enter the log in turns. The state machines are held, so each test sees what one turn contains.
+
+A write is *costly* if it might read many keys, and its *look* is the estimate of that cost. A *window* limits how many
+txns may be in flight at their measured cost; see `raftkv.node.requests.measured_costs`.
+`raftkv.node.requests.write_queue` defines *crowded*. The members run in this process. While `is_held` is set, a
+member's log or applier (its state machine) is paused.
+"""
 
 import asyncio
 import random

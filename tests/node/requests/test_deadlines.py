@@ -1,4 +1,4 @@
-"""deadlines: when requests expire, and what waits for their deadlines."""
+"""Requests expire at their deadlines, for which they share one timer."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""proposals: what is batched, held, proposed again and answered; and what a caller is told who gets no answer."""
+"""Batching, proposing and repeating the commands of clients, and the error for a caller that gets no result.
+
+The *window* is the number of batches that may be in flight.
+"""
 
 from __future__ import annotations
 

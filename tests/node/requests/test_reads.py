@@ -1,4 +1,7 @@
-"""reads: one round for all that wait, none that begins before its read, and an answer only from a state far enough."""
+"""Linearizable reads: all waiting reads share one round of ReadIndex, which begins after them.
+
+They are answered only from a state that has reached the confirmed index.
+"""
 
 from __future__ import annotations
 

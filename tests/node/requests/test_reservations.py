@@ -1,4 +1,7 @@
-"""Writes beside a slow reader, whose response fills most of the budget."""
+"""Writes beside a slow reader, whose response fills most of the node's memory budget.
+
+A write reserves the memory for its response before it is proposed.
+"""
 
 from __future__ import annotations
 

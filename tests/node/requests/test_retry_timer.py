@@ -1,4 +1,4 @@
-"""When to ask again: after a while, later each time, sooner after a refusal."""
+"""The delay before a node repeats a request to the leader: longer each time, and shorter after a refusal."""
 
 from __future__ import annotations
 

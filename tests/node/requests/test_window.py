@@ -1,4 +1,7 @@
-"""Requests wait for a batch on a busy node and on a short link, but not on a link that is merely long."""
+"""Requests wait for a batch on a busy node and on a short link, but not on a link that is merely long.
+
+The *window* is the number of batches that may be in flight. A link is *short* or *long* by its round trip.
+"""
 
 import pytest
 

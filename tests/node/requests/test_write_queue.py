@@ -1,4 +1,8 @@
-"""Under overload, connections take turns, and urgent and quiet writes go first."""
+"""Under overload, connections take turns, and urgent and quiet writes go first.
+
+*Urgent* writes are the node's own, and a *quiet* write is a small one from an otherwise idle connection. The
+*allowance* is the number of bytes that may be proposed now. `raftkv.node.requests.write_queue` defines *crowded*.
+"""
 
 from __future__ import annotations
 

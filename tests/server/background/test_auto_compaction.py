@@ -1,4 +1,8 @@
-"""Automatic compaction: the meaning of etcd's flags, with a fake clock, and three real nodes during a failover."""
+"""Automatic compaction: the meaning of etcd's flags, with a fake clock, and three real nodes during a failover.
+
+A *jump* is the revision bump after a restore. A member's profile has its limits and flags, which it sends to its
+peers.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""When the cluster version rises after an upgrade."""
+"""When the cluster version rises after an upgrade.
+
+docs/glossary.md explains *founder*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Wrong data on a minority does not stop the others."""
+"""Wrong data on a minority does not stop the others.
+
+The leader compares the members' hashes, and a *suspect* is a member whose data may be wrong. docs/glossary.md explains
+*spare*.
+"""
 
 from __future__ import annotations
 

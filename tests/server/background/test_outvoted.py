@@ -1,4 +1,4 @@
-"""When a member whose data differs leaves: only if the others are a majority."""
+"""A member whose data differs leaves only if the others are a majority."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Which client URLs a node publishes in the member table after its start."""
+"""Which client URLs a node publishes in the member table after its start.
+
+The members run in this process. While `is_held` is set, a member's log or applier (its state machine) is paused.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""When members renew their start caches, with the shipped constants and a simulated clock."""
+"""When members renew their start caches, with the shipped constants and a simulated clock.
+
+A start cache is a saved copy of the index, which shortens a node's start. To *renew* it is to write it again.
+"""
 
 from itertools import pairwise
 

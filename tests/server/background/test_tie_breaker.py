@@ -1,4 +1,7 @@
-"""A member tries a new tie-breaker record for another member, and creates the first one."""
+"""A member tries a new tie-breaker record for another member, and creates the first one.
+
+docs/glossary.md explains *tie-breaker*.
+"""
 
 from __future__ import annotations
 

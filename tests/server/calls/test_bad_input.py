@@ -1,5 +1,7 @@
 """Requests that are too large, out of range or malformed get a clear error, and the node continues without losing
 data.
+
+The fixture `node` runs a test on each node of a cluster of three.
 """
 
 from __future__ import annotations

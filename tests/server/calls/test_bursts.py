@@ -1,4 +1,8 @@
-"""A thousand simultaneous calls of any RPC: the node survives, stays within its memory, and answers other clients."""
+"""A thousand simultaneous calls of any RPC: the node survives, stays within its memory, and answers other clients.
+
+`small` and `large` are nodes with few and with many keys. A drill (`raftkv drill`) injects faults into a running
+cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Which calls are processed together, and when."""
+"""Which calls are processed together, and when.
+
+Short calls of one method that arrive together form a *group*, which enters the log as one submission.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Reads that share the first scan of deleted keys need no slot among the long reads, and let writes pass."""
+"""Reads that share the first scan of deleted keys need no slot among the long reads, and let writes pass.
+
+The *first scan* finds the deleted keys of a range, so that later reads can skip them. Only a few long reads run at
+once, each in a *slot*.
+"""
 
 import asyncio
 from contextlib import asynccontextmanager

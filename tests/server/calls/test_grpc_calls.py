@@ -1,4 +1,7 @@
-"""gRPC calls on the client port: deadlines, cancellation, sizes and errors."""
+"""gRPC calls on the client port: deadlines, cancellation, sizes and errors.
+
+The fixture `alone` is a cluster of one node, and `api` a client of it.
+"""
 
 from __future__ import annotations
 

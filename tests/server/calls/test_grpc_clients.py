@@ -1,5 +1,7 @@
 """Clients that send many requests at once, read slowly, stay idle, or vanish: the node and all other clients
 continue.
+
+The fixture `alone` is a cluster of one node, and `api` a client of it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""A member that has not applied the latest changes yet answers like the others."""
+"""A member that has not applied the latest changes yet answers like the others.
+
+The members run in this process. While `is_held` is set, a member's log or applier (its state machine) is paused.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Long ranges within a memory budget."""
+"""Long ranges within a memory budget.
+
+The budget limits the memory that clients' requests may use.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Which calls share a read of the node."""
+"""Which calls share a read of the node.
+
+A *round* is one confirmation of ReadIndex.
+"""
 
 import asyncio
 from types import SimpleNamespace

@@ -1,6 +1,8 @@
 """A request has the same answer, metrics and audit line, whichever route it takes into the node.
 
 A node without an audit log groups unary calls, and has fast paths for lone commands. A node with one has neither.
+
+A *side* is a server with the tokens of its users.
 """
 
 import json

@@ -1,4 +1,7 @@
-"""Which transactions join a group. The others are paced, so that few of them share the limits of one log entry."""
+"""Which transactions join a group. The others are paced, so that few of them share the limits of one log entry.
+
+A *group* is a set of calls that arrive together, and enter the log as one submission.
+"""
 
 import pytest
 

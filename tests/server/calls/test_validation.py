@@ -1,4 +1,7 @@
-"""The validation of commands before the log."""
+"""The validation of commands before the log.
+
+The *reserve* is the space that a full store keeps for locks and jobs. A *plain* put has no options.
+"""
 
 import ast
 from pathlib import Path

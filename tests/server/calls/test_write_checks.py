@@ -1,4 +1,7 @@
-"""Only a write that cannot be accepted yet waits, and its wait counts against its deadline."""
+"""Only a write that cannot be accepted yet waits, and its wait counts against its deadline.
+
+A write *waits for room* while the database is almost full. Evictable keys are those that a full store may delete.
+"""
 
 import asyncio
 import time

@@ -1,6 +1,9 @@
 """Every flag of `raftkv serve` has a test of its effect.
 
 Such a test gives the flag to a running node, and fails if the node ignores it. A test of parsing does not count.
+
+The doctor is the health check `raftkv doctor`. A drill (`raftkv drill`) injects faults into a running cluster.
+docs/glossary.md explains *tie-breaker*, *secret* and *watchdog*.
 """
 
 from __future__ import annotations

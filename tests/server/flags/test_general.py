@@ -1,4 +1,7 @@
-"""Flags for addresses, the log, the history, watches and tokens."""
+"""Flags for addresses, the log, the history, watches and tokens.
+
+A *side* is a server with the tokens of its users.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
 """Flags for joining, for the timing of Raft, and for the tie-breaker. A busy host only lengthens the times that these
 tests measure, so they check lower limits.
+
+docs/glossary.md explains *tie-breaker*.
 """
 
 from __future__ import annotations

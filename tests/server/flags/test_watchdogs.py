@@ -1,4 +1,8 @@
-"""The limits of the watchdogs. `tests/failover/test_sick_leader.py` shows how an unhealthy leader is replaced."""
+"""The limits of the watchdogs. `tests/failover/test_sick_leader.py` shows how an unhealthy leader is replaced.
+
+A watchdog is a check by which a member detects its own stalled disk, apply thread or event loop. A drill (`raftkv
+drill`) injects faults into a running cluster.
+"""
 
 from __future__ import annotations
 

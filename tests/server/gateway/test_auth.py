@@ -1,4 +1,7 @@
-"""The Auth service as JSON without users, compared with etcd."""
+"""The Auth service as JSON without users, compared with etcd.
+
+`both` sends a request to raftkv and to etcd.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Methods, paths, headers and sizes of HTTP requests."""
+"""Methods, paths, headers and sizes of HTTP requests.
+
+`ours` is an HTTP client of raftkv; `both` sends a request to raftkv and to etcd.
+"""
 
 from __future__ import annotations
 

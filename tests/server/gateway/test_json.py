@@ -1,4 +1,7 @@
-"""JSON requests of every form: what they mean, and which are refused."""
+"""JSON requests of every form: what they mean, and which are refused.
+
+`ours` is an HTTP client of raftkv.
+"""
 
 from __future__ import annotations
 

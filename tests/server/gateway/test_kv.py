@@ -1,4 +1,7 @@
-"""Keys, members and the status as JSON, compared with etcd."""
+"""Keys, members and the status as JSON, compared with etcd.
+
+`both` sends a request to raftkv and to etcd.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Leases as JSON, compared with etcd."""
+"""Leases as JSON, compared with etcd.
+
+`both` sends a request to raftkv and to etcd.
+"""
 
 from __future__ import annotations
 

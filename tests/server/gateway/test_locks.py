@@ -1,4 +1,7 @@
-"""Locks and elections as JSON, compared with etcd."""
+"""Locks and elections as JSON, compared with etcd.
+
+`both` sends a request to raftkv and to etcd.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Alarms and snapshots as JSON, and the effect of alarms on /health, compared with etcd."""
+"""Alarms and snapshots as JSON, and the effect of alarms on /health, compared with etcd.
+
+`ours` is an HTTP client of raftkv; `both` sends a request to raftkv and to etcd.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""/health, /livez, /readyz and /version of healthy and unhealthy nodes."""
+"""/health, /livez, /readyz and /version of healthy and unhealthy nodes.
+
+`ours` is an HTTP client of raftkv.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Streams as lines of JSON: watches compared with etcd, and clients that disconnect."""
+"""Streams as lines of JSON: watches compared with etcd, and clients that disconnect.
+
+`ours` is an HTTP client of raftkv; `both` sends a request to raftkv and to etcd.
+"""
 
 from __future__ import annotations
 

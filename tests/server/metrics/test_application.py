@@ -1,4 +1,7 @@
-"""The metrics of queues and schedules."""
+"""The metrics of queues and schedules.
+
+docs/glossary.md explains *namespace*.
+"""
 
 from __future__ import annotations
 

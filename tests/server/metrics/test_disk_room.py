@@ -1,4 +1,7 @@
-"""The metric behind the alert for full disks."""
+"""The metric behind the alert for full disks.
+
+The watchdog marks a member as unhealthy below a limit of free space.
+"""
 
 from math import inf
 from unittest.mock import MagicMock

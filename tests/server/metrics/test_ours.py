@@ -1,4 +1,8 @@
-"""Metrics that etcd does not have."""
+"""Metrics that etcd does not have.
+
+A drill (`raftkv drill`) injects faults into a running cluster. docs/glossary.md explains *tie-breaker*. A `Group`
+(made by `cluster`) has Raft cores without I/O, whose messages and ticks the test controls.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The node aligns the lines of two values for the page, with a bounded effort."""
+"""The node aligns the lines of two values for the page, with a bounded effort.
+
+The page is the web interface that every node serves at `/`.
+"""
 
 from __future__ import annotations
 

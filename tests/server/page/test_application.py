@@ -1,4 +1,7 @@
-"""The application on the page: folders, the search, editing, queues, locks and schedules, and the user's permissions."""
+"""The application on the page: folders, the search, editing, queues, locks and schedules, and the user's permissions.
+
+The page is the web interface that every node serves at `/`. docs/glossary.md explains *namespace*.
+"""
 
 from __future__ import annotations
 

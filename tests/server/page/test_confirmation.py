@@ -1,4 +1,8 @@
-"""A confirmation needs a new, deliberate action on something visible, and acts on what was shown."""
+"""A confirmation needs a new, deliberate action on something visible, and acts on what was shown.
+
+A drill (`raftkv drill`) injects faults into a running cluster. The page is the web interface that every node serves at
+`/`.
+"""
 
 from __future__ import annotations
 

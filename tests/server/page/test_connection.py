@@ -1,4 +1,7 @@
-"""Everything on the page is current, or visibly old."""
+"""Everything on the page is current, or visibly old.
+
+The page is the web interface that every node serves at `/`.
+"""
 
 from __future__ import annotations
 

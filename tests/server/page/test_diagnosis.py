@@ -1,4 +1,7 @@
-"""The page and the doctor beside real faults. `tests/sim/minority/test_diagnosis.py` has all combinations."""
+"""The page and the doctor beside real faults. `tests/sim/minority/test_diagnosis.py` has all combinations.
+
+The doctor is the health check `raftkv doctor`. The page is the web interface that every node serves at `/`.
+"""
 
 import pytest
 

@@ -1,4 +1,8 @@
-"""The page is served only under names of this node, and ignores requests of other sites."""
+"""The page is served only under names of this node, and ignores requests of other sites.
+
+A drill (`raftkv drill`) injects faults into a running cluster. The page is the web interface that every node serves at
+`/`.
+"""
 
 from __future__ import annotations
 

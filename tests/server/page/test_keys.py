@@ -1,4 +1,7 @@
-"""Keys on the page: their addresses, drafts, JSON, changes by others, deletion, and the keyboard."""
+"""Keys on the page: their addresses, drafts, JSON, changes by others, deletion, and the keyboard.
+
+The page is the web interface that every node serves at `/`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The last drills on the page."""
+"""The last drills on the page.
+
+A drill (`raftkv drill`) injects faults into a running cluster. The page is the web interface that every node serves at
+`/`.
+"""
 
 import time
 

@@ -1,4 +1,7 @@
-"""A list that is cut says so, the rest can be reached, and rows stay while they are read."""
+"""A list that is cut says so, the rest can be reached, and rows stay while they are read.
+
+The page is the web interface that every node serves at `/`.
+"""
 
 from __future__ import annotations
 

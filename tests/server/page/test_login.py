@@ -1,4 +1,8 @@
-"""With authentication the page asks for a login, and shows nothing before."""
+"""With authentication the page asks for a login, and shows nothing before.
+
+A drill (`raftkv drill`) injects faults into a running cluster. The page is the web interface that every node serves at
+`/`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The page with slow and cut links, over mutual TLS, and behind nginx."""
+"""The page with slow and cut links, over mutual TLS, and behind nginx.
+
+The page is the web interface that every node serves at `/`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Other web sites can neither read nor write, and the flags that widen or narrow this have their effect."""
+"""Other web sites can neither read nor write, and the flags that widen or narrow this have their effect.
+
+The page is the web interface that every node serves at `/`.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,8 @@
 """The page in a browser: reading it, killing the leader, the explanation of a failover, restoring a key, and keys that
 contain markup.
+
+The page is the web interface that every node serves at `/`. The flight record is a node's own list of elections and
+failures.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The page of a cluster in several zones."""
+"""The page of a cluster in several zones.
+
+The page is the web interface that every node serves at `/`.
+"""
 
 from __future__ import annotations
 

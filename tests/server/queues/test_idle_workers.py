@@ -1,4 +1,7 @@
-"""Calls that wait for jobs at a node."""
+"""Calls that wait for jobs at a node.
+
+A worker that is woken *claims* a job by writing a key for it.
+"""
 
 import asyncio
 from contextlib import asynccontextmanager

@@ -1,4 +1,7 @@
-"""Calls that wait for a lock or a semaphore at a node."""
+"""Calls that wait for a lock or a semaphore at a node.
+
+The queue of a lock has a key for its holder and for each waiter. A *reader* holds a lock in shared mode.
+"""
 
 import asyncio
 from types import SimpleNamespace

@@ -1,4 +1,8 @@
-"""The calls that wait in one queue share a watch, and each is woken when it may be next or has lost its key."""
+"""The calls that wait in one queue share a watch, and each is woken when it may be next or has lost its key.
+
+The queue of a lock has a key for its holder and for each waiter. These are its *members*, and the *owners* are those
+that hold the lock. `raftkv.pb.key_queue_requests` defines *reader* and *writer*.
+"""
 
 from __future__ import annotations
 

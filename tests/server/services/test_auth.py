@@ -1,4 +1,7 @@
-"""The Auth service of servers without users: responses compared with etcd, and output of etcdctl."""
+"""The Auth service of servers without users: responses compared with etcd, and output of etcdctl.
+
+The fixture `node` runs a test on each node of a cluster of three.
+"""
 
 from __future__ import annotations
 

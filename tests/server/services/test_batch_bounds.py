@@ -1,4 +1,8 @@
-"""Limits for one Batch call, so that a cheap request cannot block other clients."""
+"""Limits for one Batch call, so that a cheap request cannot block other clients.
+
+`upkeep` does the state machine's deferred work, such as compaction. The members run in this process. While `is_held`
+is set, a member's log or applier (its state machine) is paused.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Defragmentation blocks a node, so simultaneous requests share one run, whether their callers still wait or not."""
+"""Defragmentation blocks a node, so simultaneous requests share one run, whether their callers still wait or not.
+
+The members run in this process. While `is_held` is set, a member's log or applier (its state machine) is paused.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The Drill service of a real node: disabled by default, limited in time, one fault at a time."""
+"""The Drill service of a real node: disabled by default, limited in time, one fault at a time.
+
+A drill (`raftkv drill`) injects faults into a running cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""A node's flight record, over the API and on disk."""
+"""A node's flight record, over the API and on disk.
+
+The flight record is a node's own list of elections and failures. The fixture `node` runs a test on each node of a
+cluster of three.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
 """The KV API through every node, compared with a real etcd: options, transactions, headers, errors.
 
 `tests/state/mvcc` compares random operations on the store; these tests cover the server.
+
+The fixture `node` runs a test on each node of a cluster of three. `api` is a client of a one-node cluster.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The Lease service on real nodes, compared with etcd, and the expiry of leases that are not renewed."""
+"""The Lease service on real nodes, compared with etcd, and the expiry of leases that are not renewed.
+
+An *advance* is a log entry that moves the replicated clock of leases forward. The fixture `node` runs a test on each
+node of a cluster of three.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Alarms, snapshots and defragmentation, compared with etcd, and alarms that nodes raise by themselves."""
+"""Alarms, snapshots and defragmentation, compared with etcd, and alarms that nodes raise by themselves.
+
+The fixture `node` runs a test on each node of a cluster of three.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,8 @@
 """Leadership transfers by etcdctl, by `raftkv move-leader` and by the client library, and transfers that are
 refused.
+
+`load` keeps writing during its block, and then checks that no acknowledged write is missing. `write` waits for a
+number of further writes.
 """
 
 from __future__ import annotations

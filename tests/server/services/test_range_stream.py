@@ -1,4 +1,7 @@
-"""RangeStream: merged, its messages are the response of Range, whatever happens between two of them."""
+"""RangeStream: merged, its messages are the response of Range, whatever happens between two of them.
+
+The fixture `alone` is a cluster of one node, and `api` a client of it.
+"""
 
 from __future__ import annotations
 

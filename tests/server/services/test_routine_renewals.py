@@ -1,4 +1,8 @@
-"""Routine renewals share a log entry before the next advance of the replicated clock. Other renewals never wait."""
+"""Routine renewals share a log entry before the next advance of the replicated clock. Other renewals never wait.
+
+A renewal is *routine* if its lease has time to spare, and *urgent* otherwise. Leases expire by the replicated clock,
+which the leader advances through the log.
+"""
 
 from __future__ import annotations
 

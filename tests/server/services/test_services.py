@@ -1,4 +1,7 @@
-"""The other services of a node: status, members, health, downgrades, raftkv's batches, and errors for unknown methods."""
+"""The other services of a node: status, members, health, downgrades, raftkv's batches, and errors for unknown methods.
+
+An incarnation is the number of a node's start. The fixture `node` runs a test on each node of a cluster of three.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The protocol of sessions, through every node, as clients in other languages can use it."""
+"""The protocol of sessions, through every node, as clients in other languages can use it.
+
+A session is the cluster's record of a client's numbered writes, by which it recognizes a retry. The fixture `node`
+runs a test on each node of a cluster of three.
+"""
 
 from __future__ import annotations
 

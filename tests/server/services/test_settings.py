@@ -1,4 +1,7 @@
-"""The Settings service: cluster settings are read and changed at any node."""
+"""The Settings service: cluster settings are read and changed at any node.
+
+The fixture `node` runs a test on each node of a cluster of three.
+"""
 
 from __future__ import annotations
 

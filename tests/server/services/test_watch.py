@@ -1,4 +1,7 @@
-"""The Watch service on real nodes, compared with etcd, and clients that do not read."""
+"""The Watch service on real nodes, compared with etcd, and clients that do not read.
+
+The fixture `node` runs a test on each node of a cluster of three. `api` is a client of a one-node cluster.
+"""
 
 from __future__ import annotations
 

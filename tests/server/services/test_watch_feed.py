@@ -1,4 +1,8 @@
-"""The reads of the watch feed, delivered in any order that a busy event loop allows."""
+"""The reads of the watch feed, delivered in any order that a busy event loop allows.
+
+The *feed* reads changes from the store, and passes them to the *hub*, which has all watches of a node. A `Driver`
+plays the threads and clients around it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""New data is refused when a quorum of the voters is too small for it, and not because of a minority."""
+"""New data is refused when a quorum of the voters is too small for it, and not because of a minority.
+
+A member's profile has its limits and flags, which it sends to its peers.
+"""
 
 from __future__ import annotations
 

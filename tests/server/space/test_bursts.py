@@ -1,4 +1,7 @@
-"""With `--limit-history`, writes that outrun the compaction wait for it. Only current data fills the store."""
+"""With `--limit-history`, writes that outrun the compaction wait for it. Only current data fills the store.
+
+A *side* is a server with the tokens of its users.
+"""
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing

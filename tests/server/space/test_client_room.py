@@ -1,4 +1,7 @@
-"""The memory that a limit leaves for clients."""
+"""The memory that a limit leaves for clients.
+
+The *headroom* is the part of the limit that stays unused.
+"""
 
 from __future__ import annotations
 

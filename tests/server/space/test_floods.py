@@ -1,4 +1,8 @@
-"""Writes wait only while an almost full database grows fast."""
+"""Writes wait only while an almost full database grows fast.
+
+Evictable keys are those that a full store may delete. A member's profile has its limits and flags, which it sends to
+its peers.
+"""
 
 import asyncio
 from contextlib import nullcontext

@@ -1,4 +1,8 @@
-"""A real node removes history only if that makes room that is needed."""
+"""A real node removes history only if that makes room that is needed.
+
+*History* is the old revisions, and the *keeper* is the task that measures the database and frees space. Evictable keys
+are those that a full store may delete. A *side* is a server with the tokens of its users.
+"""
 
 import re
 import time

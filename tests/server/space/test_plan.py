@@ -1,4 +1,8 @@
-"""The action for each size, with a limit of 1,000 bytes."""
+"""The action for each size of the database, such as a compaction or an alarm, with a limit of 1,000 bytes.
+
+`raftkv.server.space.plan` has the thresholds, and says when *history* (old revisions) is removed. Evictable keys are
+those that a full store may delete. A member's profile has its limits and flags, which it sends to its peers.
+"""
 
 from math import inf
 

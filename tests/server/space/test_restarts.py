@@ -1,4 +1,7 @@
-"""A member that has just started has the size and the limits that it had before."""
+"""A member that has just started has the size and the limits that it had before.
+
+Evictable keys are those that a full store may delete. A *side* is a server with the tokens of its users.
+"""
 
 import time
 from contextlib import closing, suppress

@@ -1,4 +1,8 @@
-"""The table of what a starting node does."""
+"""The table that decides whether a starting node resumes, creates a cluster, joins one, waits or refuses.
+
+An *empty* node has no data. A *call* is a request that a running member sends to the node's peer port. A roster is the
+member table that one node sends to another.
+"""
 
 from __future__ import annotations
 

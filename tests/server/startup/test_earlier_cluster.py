@@ -1,4 +1,8 @@
-"""A node without data looks for its cluster at the tie-breaker's address before it creates the cluster."""
+"""A node without data looks for its cluster at the tie-breaker's address before it creates the cluster.
+
+A roster is the member table that one node sends to another. `raftkv.lineage` defines *mark*. docs/glossary.md explains
+*tie-breaker*.
+"""
 
 from __future__ import annotations
 

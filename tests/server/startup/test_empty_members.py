@@ -1,4 +1,7 @@
-"""A node without data beside a cluster that has changed. It returns by itself, or its advice works as printed."""
+"""A node without data beside a cluster that has changed. It returns by itself, or its advice works as printed.
+
+The *advice* is the remedy that the node logs.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""`--force-new-cluster`: one member continues when the others are lost for good."""
+"""`--force-new-cluster`: one member continues when the others are lost for good.
+
+A *force* is such a start. It *jumps*: it bumps the revision, as a restore does.
+"""
 
 from __future__ import annotations
 

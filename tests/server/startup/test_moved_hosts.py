@@ -1,4 +1,7 @@
-"""Members with the shipped settings still heal after all hosts have got other addresses, as in docs/members.md."""
+"""Members with the shipped settings still heal after all hosts have got other addresses, as in docs/members.md.
+
+docs/glossary.md explains *secret*.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
 """Saving a snapshot of a running cluster and restoring a new cluster from it, and every file and directory that is
 refused.
+
+docs/glossary.md explains *session*.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Snapshot files that a real etcd writes become clusters that answer as this etcd did."""
+"""Snapshot files that a real etcd writes become clusters that answer as this etcd did.
+
+A restore *jumps*: it bumps the revision.
+"""
 
 from __future__ import annotations
 

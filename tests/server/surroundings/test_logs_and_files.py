@@ -1,4 +1,7 @@
-"""A member serves, reports and stops while its logs block and its certificate files hang."""
+"""A member serves, reports and stops while its logs block and its certificate files hang.
+
+`hanging` replaces files by named pipes, which block every `open`.
+"""
 
 import subprocess
 import sys

@@ -1,4 +1,7 @@
-"""A member reports only name servers that keep failing."""
+"""A member reports only name servers that keep failing.
+
+`with_resolver` runs a test in a process with name servers that the test controls.
+"""
 
 from raftkv.net.lookup import SILENT_S, name_of
 from raftkv.pb import rpc_pb2

@@ -1,4 +1,7 @@
-"""An error that ends something which a member needs ends its process. An error in a report does not."""
+"""An error that ends something which a member needs ends its process. An error in a report does not.
+
+The flight record is a node's own list of elections and failures.
+"""
 
 import socket
 import subprocess

@@ -1,4 +1,8 @@
-"""The server, the credentials and the CAs for S3 are those that the AWS command line would use."""
+"""The server, the credentials and the CAs for S3 are those that the AWS command line would use.
+
+The tie-breaker uses S3 for its *record*, which lets half of the voters continue. `hanging` replaces files by named
+pipes, which block every `open`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""A record in another cluster with TLS and users."""
+"""A record in another cluster with TLS and users.
+
+The tie-breaker is a small *record* outside the cluster that lets half of the voters continue. `hanging` replaces files
+by named pipes, which block every `open`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The tie-breaker record in a real S3-compatible server, with concurrent writers."""
+"""The tie-breaker record in a real S3-compatible server, with concurrent writers.
+
+The tie-breaker is a small *record* outside the cluster that lets half of the voters continue.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The probe of a record finds refusals, changes nothing, and delays no takeover."""
+"""The probe of a record finds refusals, changes nothing, and delays no takeover.
+
+The tie-breaker is a small *record* outside the cluster that lets half of the voters continue.
+"""
 
 import asyncio
 import errno

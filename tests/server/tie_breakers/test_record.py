@@ -1,4 +1,8 @@
-"""The rules that the tie-breaker record needs, in every place that can contain it."""
+"""The rules that the tie-breaker record needs, in every place that can contain it.
+
+The tie-breaker is a small *record* outside the cluster that lets half of the voters continue. The fixture `alone` is a
+cluster of one node.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""S3 servers that differ from Amazon's in their conditional writes and their ETags."""
+"""S3 servers that differ from Amazon's in their conditional writes and their ETags.
+
+The tie-breaker is a small *record* outside the cluster that lets half of the voters continue.
+"""
 
 from __future__ import annotations
 
