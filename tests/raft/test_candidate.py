@@ -1,4 +1,9 @@
-"""Campaigns: pre-votes, votes, leases, and who may campaign at all."""
+"""Campaigns: pre-votes, votes, leases, and who may campaign at all.
+
+Here, a *lease* is the time after a leader's message in which a follower refuses votes. A `Group` (made by `cluster`)
+has Raft cores without I/O, and `settle` delivers their messages until none is left. `3@2` is the entry with index 3
+and term 2.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The right to lead is earned: who is unfit hands over to who is fitter, and nobody moves where all are alike."""
+"""An unhealthy leader transfers leadership to a healthier follower, and stays if all are alike.
+
+A `Group` (made by `cluster`) has Raft cores without I/O, and `settle` delivers their messages until none is left.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The log against a plain list that does everything the slow way."""
+"""The log compared with a plain list.
+
+A log's *base* is the last entry that was compacted away. `3@2` is the entry with index 3 and term 2.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Membership changes: direct, joint, refused, rolled back."""
+"""Membership changes: direct, joint, refused, rolled back.
+
+docs/glossary.md explains *tie-breaker*. A `Group` (made by `cluster`) has Raft cores without I/O, and `settle`
+delivers their messages until none is left.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Messages that Raft rules out, unless members have lost data: they never cause an assertion error or a wrong ack."""
+"""Messages that Raft rules out, unless members have lost data: they never cause an assertion error or a wrong ack.
+
+A *mark* is the random number in a leader's first entry, which tells two leaders of one term apart.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""One test per claim of the Raft paper (extended version), by section."""
+"""One test per claim of the Raft paper (extended version), by section.
+
+A *save* is one write of entries and hard state to the log's disk. A `Group` (made by `cluster`) has Raft cores without
+I/O, and `settle` delivers their messages until none is left. `3@2` is the entry with index 3 and term 2.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Quorums against brute force: what a majority is, worked out by trying every subset."""
+"""Quorums compared with brute force, which tries every subset."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The package as a whole: what it exports, how it is configured, what it hands out."""
+"""The package as a whole: its exports, its configuration, and its output (`Ready`).
+
+A `Group` (made by `cluster`) has Raft cores without I/O, whose messages and ticks the test controls.
+"""
 
 from __future__ import annotations
 

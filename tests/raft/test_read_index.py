@@ -1,4 +1,8 @@
-"""ReadIndex (dissertation §6.4)."""
+"""ReadIndex (dissertation §6.4).
+
+docs/glossary.md explains *tie-breaker*. A `Group` (made by `cluster`) has Raft cores without I/O, and `settle`
+delivers their messages until none is left. `3@2` is the entry with index 3 and term 2.
+"""
 
 from __future__ import annotations
 

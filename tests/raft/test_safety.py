@@ -2,6 +2,9 @@
 transfers, snapshots. Checked from outside; then everything heals, and the cluster must make progress.
 
 One seed, one run: a failure names its seed.
+
+A *save* is one write of entries and hard state to the log's disk. A `Group` (made by `cluster`) has Raft cores without
+I/O, and `settle` delivers their messages until none is left.
 """
 
 from __future__ import annotations

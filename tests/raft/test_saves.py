@@ -1,4 +1,8 @@
-"""What is promised only after a save, and what a save proves once it is durable."""
+"""Messages that wait for a *save* (a write of entries and hard state to disk), and what a durable save proves.
+
+A `Group` (made by `cluster`) has Raft cores without I/O, whose messages and ticks the test controls. `3@2` is the
+entry with index 3 and term 2.
+"""
 
 from __future__ import annotations
 

@@ -11,6 +11,8 @@
 
 `voters` of a joint configuration are written `1 2 / 3 4`. `applied` lists payloads. `state` is the leader's view of its
 followers: `1>2`.
+
+A *save* is one write of entries and hard state to the log's disk. `3@2` is the entry with index 3 and term 2.
 """
 
 from __future__ import annotations

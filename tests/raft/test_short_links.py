@@ -1,4 +1,8 @@
-"""On a short link, new entries wait until the sent ones are acknowledged or committed."""
+"""On a short link, new entries wait until the sent ones are acknowledged or committed.
+
+A link is *short* if its round trip is small. A `Group` (made by `cluster`) has Raft cores without I/O, and `settle`
+delivers their messages until none is left.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nobody goes on talking for ever to a leader that has fallen silent, not even who cannot campaign."""
+"""A node stops following a leader that has fallen silent, even if it cannot campaign."""
 
 from __future__ import annotations
 

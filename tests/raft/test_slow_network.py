@@ -1,4 +1,7 @@
-"""Timeouts follow the round trip, and a large message that is still arriving is a sign of life."""
+"""Timeouts follow the round trip, and a large message that is still arriving is a sign of life.
+
+A `Group` (made by `cluster`) has Raft cores without I/O, and `settle` delivers their messages until none is left.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""The tie-breaker: half of the voters continues with the help of a record outside the cluster."""
+"""The tie-breaker: half of the voters continues with the help of a record outside the cluster.
+
+The record stores a term and the half that has won it. A leader *seals* it by storing its term without a half; see
+`raftkv.raft.tie_breaker`. A *save* is one write of entries and hard state to the log's disk. A `Group` (made by
+`cluster`) has Raft cores without I/O, and `settle` delivers their messages until none is left.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""How long silence lasts before somebody campaigns, and who does."""
+"""The length of the election timeout, and the order in which the successors (the other voters) campaign.
+
+A `Group` (made by `cluster`) has Raft cores without I/O, and `settle` delivers their messages until none is left.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The core tells why it did what it did."""
+"""The trace events in which the Raft core records its decisions and their reasons.
+
+A `Group` (made by `cluster`) has Raft cores without I/O, and `settle` delivers their messages until none is left.
+`3@2` is the entry with index 3 and term 2.
+"""
 
 from __future__ import annotations
 

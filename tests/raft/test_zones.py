@@ -1,4 +1,7 @@
-"""Which losses of a zone a set of voters survives. A letter is a working voter's zone, and a space one without a zone."""
+"""Which losses of a zone a set of voters survives. A letter is a working voter's zone, and a space one without a zone.
+
+docs/glossary.md explains *tie-breaker*.
+"""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""Each write that clients can send is applied once, obeys the quota and the cluster version, and is audited."""
+"""Each write that clients can send is applied once, obeys the quota and the cluster version, and is audited.
+
+docs/glossary.md explains *session*.
+"""
 
 import json
 from dataclasses import replace

@@ -1,4 +1,7 @@
-"""Members and backups of all releases must use the same values for whatever decides the result of a log entry."""
+"""Members and backups of all releases must use the same values for whatever decides the result of a log entry.
+
+docs/glossary.md explains *session*.
+"""
 
 from raftkv import errors, version
 from raftkv.raft.tie_breaker import VOTERS_TIED

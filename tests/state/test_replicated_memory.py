@@ -1,4 +1,7 @@
-"""No member can refuse replicated state, so all of it together must fit the smallest member."""
+"""No member can refuse replicated state, so all of it together must fit the smallest member.
+
+docs/glossary.md explains *session*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""A crash at every disk operation: all acknowledged entries are there, and nothing that was never saved."""
+"""A crash at every disk operation: all acknowledged entries are there, and nothing that was never saved.
+
+A *save* is one write of entries and hard state to the log's disk. A log's *base* is the last entry that was compacted
+away.
+"""
 
 from __future__ import annotations
 

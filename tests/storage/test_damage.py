@@ -2,6 +2,8 @@
 
 The very last record is special: nothing on the disk shows that it was synced before the process died, so damage to it
 looks like a torn tail. The next record shows it. Closing a log cleanly or opening it writes one.
+
+A *save* is one write of entries and hard state to the log's disk.
 """
 
 from __future__ import annotations

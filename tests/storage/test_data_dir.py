@@ -1,4 +1,7 @@
-"""The data directory belongs to one process and one member, has one format, and is created completely or not at all."""
+"""The data directory belongs to one process and one member, has one format, and is created completely or not at all.
+
+An *incarnation* is the number of a start.
+"""
 
 from __future__ import annotations
 

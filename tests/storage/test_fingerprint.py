@@ -1,4 +1,8 @@
-"""A copy of a data directory is told from the original, whichever tool has put it back."""
+"""A copy of a data directory is told from the original, whichever tool has put it back.
+
+The *fingerprint* is the inode and the times of a file, which no copy keeps. A *timeline* is the ID of the history
+since the last restore.
+"""
 
 import errno
 import os

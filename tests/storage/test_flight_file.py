@@ -1,4 +1,7 @@
-"""The files of the flight record: limited in size, never blocking, and readable after a crash."""
+"""The files of the flight record: limited in size, never blocking, and readable after a crash.
+
+The flight record is a node's own list of elections and failures.
+"""
 
 from __future__ import annotations
 

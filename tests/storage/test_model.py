@@ -1,5 +1,8 @@
 """Random operations on a log, compared with a plain list: appends, truncations, resets, compactions, restarts, kills,
 power cuts.
+
+A *save* is one write of entries and hard state to the log's disk. A log's *base* is the last entry that was compacted
+away.
 """
 
 from __future__ import annotations

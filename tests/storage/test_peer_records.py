@@ -1,4 +1,8 @@
-"""Records of the peers' data: a peer with other or older data is refused, and the records survive a crash."""
+"""Records of the peers' data: a peer with other or older data is refused, and the records survive a crash.
+
+The *data ID* identifies a data directory, and *runs* counts its starts. An incarnation is the number of a node's
+start.
+"""
 
 from __future__ import annotations
 

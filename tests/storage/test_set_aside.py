@@ -1,4 +1,7 @@
-"""Data that is set aside: it is kept with its reason, and can be put back."""
+"""Data that is set aside: it is kept with its reason, and can be put back.
+
+A member moves damaged or outdated files into a subdirectory, instead of deleting them.
+"""
 
 from __future__ import annotations
 

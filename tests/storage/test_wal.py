@@ -1,4 +1,8 @@
-"""The write-ahead log: saves survive a restart; replacing, resetting, compacting and recycling."""
+"""The write-ahead log: saves survive a restart; replacing, resetting, compacting and recycling.
+
+A *save* is one write of entries and hard state to the log's disk. A log's *base* is the last entry that was compacted
+away.
+"""
 
 from __future__ import annotations
 

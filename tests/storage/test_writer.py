@@ -1,4 +1,7 @@
-"""The log writer: grouping, order, and no acknowledgement after a failure."""
+"""The log writer: grouping, order, and no acknowledgement after a failure.
+
+A *save* is one write of entries and hard state to the log's disk.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
 """A node that is killed at a disk system call restarts with everything it acknowledged. `make crash-points` tries every
 call.
+
+A *donated* snapshot comes from another, longer history, and is installed during the run.
 """
 
 from __future__ import annotations

@@ -1,5 +1,8 @@
 """One flipped bit or one truncated file: a member refuses to start, or has lost nothing. `make damage` tries
 thousands.
+
+A *place* is a region of a member's files, such as one kind of page. The flight record is a node's own list of
+elections and failures. The start cache is a saved copy of the index.
 """
 
 from __future__ import annotations

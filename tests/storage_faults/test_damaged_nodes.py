@@ -1,5 +1,8 @@
 """Real nodes with damaged disks in a cluster, with --auto-rebuild=false: damage in use is reported by name, the other
 nodes continue, and nothing is lost.
+
+A *place* is a region of a member's files, such as one kind of page. The flight record is a node's own list of
+elections and failures. `write` waits for more acknowledged writes of the background load.
 """
 
 from __future__ import annotations

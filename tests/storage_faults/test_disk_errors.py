@@ -1,5 +1,8 @@
 """One failing disk call: the node stops with one line, the cluster continues, and nothing is lost. `make disk-errors`
 tries every call.
+
+The *driver* is a program that makes all disk operations of a node in a fixed order. `load` keeps writing during its
+block, and then checks that no acknowledged write is missing. `write` waits for a number of further writes.
 """
 
 from __future__ import annotations

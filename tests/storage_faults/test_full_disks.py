@@ -1,4 +1,8 @@
-"""A full disk under one of three nodes: the node gives a clear reason, the others continue, and nothing is lost."""
+"""A full disk under one of three nodes: the node gives a clear reason, the others continue, and nothing is lost.
+
+`load` keeps writing during its block, and then checks that no acknowledged write is missing. `write` waits for a
+number of further writes.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A member that returns without its data, or with an older copy, has lost votes and entries and must not take part."""
+"""A member that returns without its data, or with an older copy, has lost votes and entries and must not take part.
+
+An incarnation is the number of a node's start. `write` waits for more acknowledged writes of the background load.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
 """A node that acknowledges before the sync must lose writes in every power cut. Otherwise the tests of power cuts prove
 nothing.
+
+`write` waits for more acknowledged writes of the background load.
 """
 
 from __future__ import annotations

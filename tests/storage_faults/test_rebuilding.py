@@ -1,4 +1,8 @@
-"""Real members whose data is damaged, emptied or replaced by an older copy. They return without a command, and nothing is lost."""
+"""Real members whose data is damaged, emptied or replaced by an older copy. They return without a command, and nothing is lost.
+
+To *rebuild* is to join again as a new member, and copy the data from the others. A roster is the member table that one
+node sends to another. `write` waits for more acknowledged writes of the background load.
+"""
 
 from __future__ import annotations
 

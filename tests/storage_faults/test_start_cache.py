@@ -1,4 +1,7 @@
-"""The start cache of real nodes: after a kill, beside damage, and on a disk that fails or fills up."""
+"""The start cache of real nodes: after a kill, beside damage, and on a disk that fails or fills up.
+
+The start cache is a saved copy of the index, which shortens a node's start. A *renewal* writes it again.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""A node starts on a log whose last record is torn at every byte, and has everything it acknowledged before."""
+"""A node starts on a log whose last record is torn at every byte, and has everything it acknowledged before.
+
+The *driver* is a program that makes all disk operations of a node in a fixed order. `batch` builds a log entry from
+commands.
+"""
 
 from __future__ import annotations
 

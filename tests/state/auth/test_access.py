@@ -1,4 +1,7 @@
-"""Every RPC, called by every kind of user, so that no missing check gives access."""
+"""Every RPC, called by every kind of user, so that no missing check gives access.
+
+A drill (`raftkv drill`) injects faults into a running cluster. A *side* is a server with the tokens of its users.
+"""
 
 from __future__ import annotations
 

@@ -17,6 +17,8 @@ Other tests cover these:
     CVE-2020-15136, GHSA-wr2v-9rpq-c35q,
     GHSA-j86v-2vjr-fg8f, -h8g9-6gvh-5mrc   tests/tls/test_mistakes.py: every endpoint must present a valid certificate
     CVE-2020-15115, GHSA-4993-m7g5-r9hh    docs/security.md: the length of passwords is left to their owners
+
+A *side* is a server with the tokens of its users.
 """
 
 from __future__ import annotations

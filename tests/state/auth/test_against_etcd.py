@@ -1,4 +1,7 @@
-"""The same users, roles and requests get the same answers from raftkv and from etcd."""
+"""The same users, roles and requests get the same answers from raftkv and from etcd.
+
+`ours` is a raftkv node, and `theirs` is etcd. A *side* is a server with the tokens of its users.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The audit log: changes, logins and refused requests, without secrets."""
+"""The audit log: changes, logins and refused requests, without secrets.
+
+A *side* is a server with the tokens of its users.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The permissions that each kind of command needs. A new kind without a rule fails a test."""
+"""The permissions that each kind of command needs. A new kind without a rule fails a test.
+
+A *claim* is the command that hands out jobs of a queue.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Certificates as logins: over gRPC without a token, the common name is the user. Over JSON it has no meaning."""
+"""Certificates as logins: over gRPC without a token, the common name is the user. Over JSON it has no meaning.
+
+A *side* is a server with the tokens of its users.
+"""
 
 from __future__ import annotations
 

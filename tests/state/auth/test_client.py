@@ -1,4 +1,7 @@
-"""`raftkv.connect(user=…, password=…)` signs in by itself, and again if its token becomes invalid."""
+"""`raftkv.connect(user=…, password=…)` signs in by itself, and again if its token becomes invalid.
+
+`ours` is a raftkv node. A *side* is a server with the tokens of its users.
+"""
 
 from __future__ import annotations
 

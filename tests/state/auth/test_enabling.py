@@ -1,4 +1,7 @@
-"""Calls that arrive while authentication is being enabled: nobody with a valid login is refused."""
+"""Calls that arrive while authentication is being enabled: nobody with a valid login is refused.
+
+A *side* is a server with the tokens of its users.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Tokens are part of the replicated state, so no failover logs a user out."""
+"""Tokens are part of the replicated state, so no failover logs a user out.
+
+A *side* is a server with the tokens of its users.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Signed tokens are valid on every member that has the key, and invalid if they were changed."""
+"""Signed tokens are valid on every member that has the key, and invalid if they were changed.
+
+A *side* is a server with the tokens of its users, and `by` names the user who makes a call.
+"""
 
 from __future__ import annotations
 

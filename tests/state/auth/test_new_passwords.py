@@ -1,4 +1,7 @@
-"""An empty input never replaces a password."""
+"""An empty input never replaces a password.
+
+`ours` is a raftkv node.
+"""
 
 from base64 import b64encode
 

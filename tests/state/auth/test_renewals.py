@@ -1,4 +1,7 @@
-"""A program that only renews a lease keeps its login, or learns that it has expired."""
+"""A program that only renews a lease keeps its login, or learns that it has expired.
+
+A *side* is a server with the tokens of its users.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Tokens are found by their digests, renewed by use, and expire by the clock of the log."""
+"""Tokens are found by their digests, renewed by use, and expire by the clock of the log.
+
+An *advance* is a log entry that moves the replicated clock of leases forward.
+"""
 
 from __future__ import annotations
 

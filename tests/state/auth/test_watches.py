@@ -1,4 +1,7 @@
-"""Watches need read permission, and end when it is revoked."""
+"""Watches need read permission, and end when it is revoked.
+
+A *side* is a server with the tokens of its users, and `by` names the user who makes a call.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Logins without a quorum: the last member checks them itself for a limited time."""
+"""Logins without a quorum: the last member checks them itself for a limited time.
+
+The doctor is the health check `raftkv doctor`. A *side* is a server with the tokens of its users.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The leader's clock: which times it proposes to the log, and when."""
+"""The leader's clock: which times it proposes to the log, and when.
+
+Leases expire by a replicated clock, which moves with each proposed time, an *advance*. A *coarse* advance is a rare
+one for tokens and sessions, while there is no lease. docs/glossary.md explains *session*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Granting, renewing, revoking and expiring leases, entry by entry."""
+"""Granting, renewing, revoking and expiring leases, entry by entry.
+
+`left` returns a lease's TimeToLive response.
+"""
 
 from __future__ import annotations
 

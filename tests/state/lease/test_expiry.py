@@ -1,4 +1,9 @@
-"""Leases of keys with a TTL also end by the wall clock."""
+"""Leases of keys with a TTL also end by the wall clock.
+
+These are the leases of `put(…, ttl=…)`, which nobody renews. A *stop* is a time in which no member runs. An *advance*
+is a log entry that moves the replicated clock of leases forward. `batch` builds a log entry from commands, and `apply`
+applies commands as the next one. `left` returns a lease's TimeToLive response.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Under `ulimit -v`, the maps of a store follow the sizes of its data and its index."""
+"""Under `ulimit -v`, the maps of a store follow the sizes of its data and its index.
+
+`upkeep` does the state machine's deferred work, such as compaction.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Alarms in the state machine: the effects of commands, and alarms in restarts and snapshots."""
+"""Alarms in the state machine: the effects of commands, and alarms in restarts and snapshots.
+
+`upkeep` does the state machine's deferred work, such as compaction.
+"""
 
 from __future__ import annotations
 

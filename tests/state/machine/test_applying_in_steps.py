@@ -1,4 +1,8 @@
-"""Long commands are applied in steps. Single keys can be read between two steps."""
+"""Long commands are applied in steps. Single keys can be read between two steps.
+
+`wanted` names the proposer whose batches get responses. docs/glossary.md explains *session*. `batch` builds a log
+entry from commands, and `apply` applies commands as the next one.
+"""
 
 from __future__ import annotations
 

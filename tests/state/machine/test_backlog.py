@@ -1,4 +1,10 @@
-"""Which renewals are certain behind a backlog. Tier ten of the simulator checks the rule in running clusters."""
+"""Which renewals are certain behind a backlog. Tier ten of the simulator checks the rule in running clusters.
+
+The *backlog* is the committed entries that are not applied yet. A lease renewal is *certain* if none of them can
+change its result. `tests.sim` describes the tiers of the simulator. An *advance* is a log entry that moves the
+replicated clock of leases forward. `batch` builds a log entry from commands, and `apply` applies commands as the next
+one.
+"""
 
 from contextlib import closing
 

@@ -1,4 +1,9 @@
-"""The pace of compaction: requests wait only briefly, and more is removed than added."""
+"""The pace of compaction: requests wait only briefly, and more is removed than added.
+
+A *round* is one pass that removes compacted records from the disk. A slice is one bounded step of long work. `upkeep`
+does the state machine's deferred work, such as compaction. `raftkv.state.mvcc.compaction` defines *walk*, *scan* and
+*sweep*. `batch` builds a log entry from commands, and `apply` applies commands as the next one.
+"""
 
 from __future__ import annotations
 

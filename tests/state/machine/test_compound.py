@@ -1,4 +1,9 @@
-"""Increments, and the command of locks."""
+"""The commands that do the work of several etcd requests: increments, and taking a lock.
+
+A lock has a *queue* of keys, one for each holder or waiter. A *reader* holds it in shared mode, and a *writer* alone.
+docs/glossary.md explains *session*. `batch` builds a log entry from commands, and `apply` applies commands as the next
+one.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Equal logs give equal states, whenever a node commits, compacts, crashes, or starts from a snapshot."""
+"""Equal logs give equal states, whenever a node commits, compacts, crashes, or starts from a snapshot.
+
+`upkeep` does the state machine's deferred work, such as compaction. An *advance* is a log entry that moves the
+replicated clock of leases forward. `batch` builds a log entry from commands. `left` returns a lease's TimeToLive
+response.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
 """The disk fails, or the process dies, at each system call in turn: committed data must survive.
 
 strace injects the faults below LMDB. Without strace these tests are skipped with that reason.
+
+`batch` builds a log entry from commands, and `apply` applies commands as the next one.
 """
 
 from __future__ import annotations

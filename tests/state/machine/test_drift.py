@@ -1,4 +1,8 @@
-"""Members that differ in everything local have the same data, sessions and stored responses after each log entry."""
+"""Members that differ in everything local have the same data, sessions and stored responses after each log entry.
+
+`upkeep` does the state machine's deferred work, such as compaction. `wanted` names the proposer whose batches get
+responses. docs/glossary.md explains *session*.
+"""
 
 import random
 from contextlib import ExitStack, closing, contextmanager

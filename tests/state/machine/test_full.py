@@ -1,4 +1,8 @@
-"""A full database map or a full disk loses no applied entry, and no caller gets two responses."""
+"""A full database map or a full disk loses no applied entry, and no caller gets two responses.
+
+`upkeep` does the state machine's deferred work, such as compaction. `wanted` names the proposer whose batches get
+responses. `batch` builds a log entry from commands, and `apply` applies commands as the next one.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""The command that hands out jobs."""
+"""The command that hands out jobs.
+
+A *claim* is a key on a worker's lease that marks a job as taken, and a job without one is *free*. `upkeep` does the
+state machine's deferred work, such as compaction. `batch` builds a log entry from commands, and `apply` applies
+commands as the next one.
+"""
 
 import cProfile
 import gc

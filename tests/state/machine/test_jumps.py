@@ -1,4 +1,7 @@
-"""The jump raises the revision past every lost history, keeps the history, and ends the renewals of leases."""
+"""The *jump* is the log entry that bumps the revision after a restore.
+
+It raises the revision past every lost history, keeps the history, and ends the renewals of leases.
+"""
 
 import itertools
 import os

@@ -1,4 +1,7 @@
-"""The permission for a lease depends on all its long keys, but a check does not read them again."""
+"""The permission for a lease depends on all its long keys, but a check does not read them again.
+
+*Long keys* are those that exceed LMDB's limit, and are stored under a digest.
+"""
 
 import random
 from contextlib import closing

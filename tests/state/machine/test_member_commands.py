@@ -1,4 +1,8 @@
-"""Commands that only members may create, in an entry whose caller is a client."""
+"""Commands that only members may create, in an entry whose caller is a client.
+
+`wanted` names the proposer whose batches get responses. An *advance* is a log entry that moves the replicated clock of
+leases forward. `batch` builds a log entry from commands, and `apply` applies commands as the next one.
+"""
 
 from contextlib import closing
 

@@ -1,4 +1,7 @@
-"""The member table: effects of changes, invalid changes, and repeated changes without an effect."""
+"""The member table: effects of changes, invalid changes, and repeated changes without an effect.
+
+docs/glossary.md explains *tie-breaker*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The index is built from the values, whenever the file is opened, replaced or rolled back."""
+"""The index is built from the values, whenever the file is opened, replaced or rolled back.
+
+`upkeep` does the state machine's deferred work, such as compaction.
+"""
 
 from __future__ import annotations
 

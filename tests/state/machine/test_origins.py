@@ -1,4 +1,9 @@
-"""A batch that was proposed twice takes effect once, whatever happens in between."""
+"""A batch that was proposed twice takes effect once, whatever happens in between.
+
+A batch is identified by its *origin* (the proposing member), that member's *incarnation* (the number of its start),
+and a sequence number. `wanted` names the proposer whose batches get responses. `batch` builds a log entry from
+commands.
+"""
 
 from __future__ import annotations
 

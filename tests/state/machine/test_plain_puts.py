@@ -1,4 +1,7 @@
-"""Which batches consist of plain puts. `test_short_ways` checks how they are applied."""
+"""Which batches consist of plain puts. `test_short_ways` checks how they are applied.
+
+A *plain* put has a key, a value and possibly a lease, but no options. docs/glossary.md explains *session*.
+"""
 
 from __future__ import annotations
 

@@ -1,3 +1,8 @@
+"""Applying log entries outside a running node, as a restore does, up to a given revision.
+
+An *advance* is a log entry that moves the replicated clock of leases forward.
+"""
+
 from __future__ import annotations
 
 from contextlib import closing

@@ -1,4 +1,8 @@
-"""The response to a write depends neither on deleted keys nor on its neighbours, and changes nothing that is stored."""
+"""The response to a write depends neither on deleted keys nor on its neighbours, and changes nothing that is stored.
+
+`wanted` names the proposer whose batches get responses. docs/glossary.md explains *session*. `batch` builds a log
+entry from commands, and `apply` applies commands as the next one.
+"""
 
 import random
 import tracemalloc

@@ -1,4 +1,8 @@
-"""Each rule for old log entries holds at its last cluster version, and not at the next one."""
+"""Each rule for old log entries holds at its last cluster version, and not at the next one.
+
+A *forced* member is one that was started with `--force-new-cluster`. docs/glossary.md explains *timeline* and
+*session*.
+"""
 
 from contextlib import closing
 

@@ -1,5 +1,9 @@
 """Writes with a session are applied once and answered as often as they are repeated, also after crashes and
 snapshots.
+
+A session is the cluster's record of a client's numbered writes, by which it recognizes a retry. `upkeep` does the
+state machine's deferred work, such as compaction. An *advance* is a log entry that moves the replicated clock of
+leases forward. `batch` builds a log entry from commands, and `apply` applies commands as the next one.
 """
 
 from __future__ import annotations

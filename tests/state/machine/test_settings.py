@@ -1,4 +1,7 @@
-"""Cluster settings: single fields change, and all of them survive a restart."""
+"""Cluster settings: single fields change, and all of them survive a restart.
+
+docs/glossary.md explains *tie-breaker*.
+"""
 
 from __future__ import annotations
 

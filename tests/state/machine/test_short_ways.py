@@ -1,4 +1,9 @@
-"""The same log gives the same responses and the same state with all short ways, and with none."""
+"""The same log gives the same responses and the same state with all fast paths ("short ways"), and with none.
+
+`wanted` names the proposer whose batches get responses. `raftkv.state.machine.plain_puts` defines *plain put*.
+docs/glossary.md explains *session*. `batch` builds a log entry from commands, and `apply` applies commands as the next
+one.
+"""
 
 from __future__ import annotations
 

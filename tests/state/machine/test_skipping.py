@@ -1,4 +1,7 @@
-"""An entry that cannot be applied is named in the error, and treated as empty only on request."""
+"""An entry that cannot be applied is named in the error, and treated as empty only on request.
+
+`batch` builds a log entry from commands.
+"""
 
 import zlib
 from contextlib import closing

@@ -1,4 +1,7 @@
-"""Which writes are logged as slow, and who is named."""
+"""Which writes are logged as slow, and who is named.
+
+`raftkv.state.machine.slow_writes` defines *costly*.
+"""
 
 import logging
 

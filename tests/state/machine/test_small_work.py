@@ -1,4 +1,11 @@
-"""Small work gives the same responses, events and data as `apply`, also inside commits that succeed or fail."""
+"""Small work gives the same responses, events and data as `apply`, also inside commits that succeed or fail.
+
+*Small work* is a log entry so cheap that the event loop may apply it itself, instead of the *owner*, the apply thread.
+A *commit* is that of LMDB. `upkeep` does the state machine's deferred work, such as compaction. `wanted` names the
+proposer whose batches get responses. An *advance* is a log entry that moves the replicated clock of leases forward.
+docs/glossary.md explains *session*. `batch` builds a log entry from commands, and `apply` applies commands as the next
+one.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Snapshot files are created while entries are applied, checked completely, and installed as a whole or not at all."""
+"""Snapshot files are created while entries are applied, checked completely, and installed as a whole or not at all.
+
+`upkeep` does the state machine's deferred work, such as compaction.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Whatever the order of the writes, a compacted store is about as small as one that got only the current data."""
+"""Whatever the order of the writes, a compacted store is about as small as one that got only the current data.
+
+To *pack* is to rewrite the records of sparse LMDB pages onto fewer pages. `upkeep` does the state machine's deferred
+work, such as compaction.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Applying entries, returning responses, committing, and recovering after a crash."""
+"""Applying entries, returning responses, committing, and recovering after a crash.
+
+`upkeep` does the state machine's deferred work, such as compaction. `wanted` names the proposer whose batches get
+responses. `batch` builds a log entry from commands, and `apply` applies commands as the next one.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Successors of members that have lost their data: the node finds its new ID without any data."""
+"""Successors of members that have lost their data: the node finds its new ID without any data.
+
+A *successor* is a learner with a new ID that replaces such a member at the same addresses. A *promised vote* marks a
+learner that the leader promotes when it has caught up.
+"""
 
 from __future__ import annotations
 

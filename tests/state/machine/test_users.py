@@ -1,5 +1,9 @@
 """Users, roles and tokens in the log and in the state. Permissions are checked when a command is applied, equally on
 every member.
+
+`wanted` names the proposer whose batches get responses. An *advance* is a log entry that moves the replicated clock of
+leases forward. docs/glossary.md explains *session*. `batch` builds a log entry from commands, and `apply` applies
+commands as the next one.
 """
 
 from __future__ import annotations

@@ -1,4 +1,10 @@
-"""Which writes are known to be cheap."""
+"""Which writes are known to be cheap.
+
+The cost is estimated from what a write might read. The *shape* of a txn is where it would end now; see
+`raftkv.node.requests.measured_costs`. `wanted` names the proposer whose batches get responses.
+`raftkv.state.machine.write_cost` defines *read set*. `batch` builds a log entry from commands, and `apply` applies
+commands as the next one.
+"""
 
 import math
 import random

@@ -1,6 +1,8 @@
 """Random operations on a real etcd and on the store, whose answers must be equal.
 
 Without etcd these tests are skipped with that reason. Of the response header only the revision is compared.
+
+A response is *wanted* if a client of this member waits for it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Damage to a state is detected before it is used, and a damaged value is never returned."""
+"""Damage to a state is detected before it is used, and a damaged value is never returned.
+
+`upkeep` does the state machine's deferred work, such as compaction.
+"""
 
 from __future__ import annotations
 

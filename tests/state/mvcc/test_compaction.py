@@ -1,4 +1,9 @@
-"""Compaction removes exactly the versions that cannot be read any more, in slices, and continues after restarts."""
+"""Compaction removes exactly the versions that cannot be read any more, in slices, and continues after restarts.
+
+Compaction finds obsolete entries by a *walk* over the revisions or a *scan* of the index; see
+`raftkv.state.mvcc.compaction`. A slice is one bounded step of long work. A response is *wanted* if a client of this
+member waits for it.
+"""
 
 from __future__ import annotations
 

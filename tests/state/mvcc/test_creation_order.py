@@ -1,4 +1,8 @@
-"""Keys in the order in which they were created: remembered by the first search, and kept up to date by writes."""
+"""Keys in the order in which they were created: remembered by the first search, and kept up to date by writes.
+
+The queue of a lock needs this order. Its *members* are the keys of the holder and the waiters. A response is *wanted*
+if a client of this member waits for it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Large deletions are written in slices, and nobody can see the difference."""
+"""Large deletions are written in slices, and nobody can see the difference.
+
+A slice is one bounded step of long work. A response is *wanted* if a client of this member waits for it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""After each kind of change, a store with filled caches gives the same responses as one that was never read."""
+"""After each kind of change, a store with filled caches gives the same responses as one that was never read.
+
+A *derived* structure is a cache in memory that follows from the store's keys.
+"""
 
 from contextlib import closing
 

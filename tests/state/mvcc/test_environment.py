@@ -1,4 +1,7 @@
-"""LMDB's rules for readers, a growing map, and processes that die."""
+"""LMDB's rules for readers, a growing map, and processes that die.
+
+A response is *wanted* if a client of this member waits for it.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
 """Reading the history from a revision on: every change once, in order, and complete revisions, in slices of any
 size.
+
+A slice is one bounded step of long work. A response is *wanted* if a client of this member waits for it.
 """
 
 from __future__ import annotations

@@ -1,3 +1,5 @@
+"""The estimate of the share of old versions (history) in the stored data."""
+
 from __future__ import annotations
 
 from collections.abc import Iterator

@@ -1,4 +1,8 @@
-"""Cached counts of neighbouring keys, which reads create and writes update."""
+"""Cached counts of neighbouring keys, which reads create and writes update.
+
+A *block* is a run of neighbouring keys with one count. A slice is one bounded step of long work. A response is
+*wanted* if a client of this member waits for it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The pages of a large value are requested together, whichever command reads it."""
+"""The pages of a large value are requested together, whichever command reads it.
+
+*Advice* is a call of madvise(2).
+"""
 
 import ctypes
 import random

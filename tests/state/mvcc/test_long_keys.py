@@ -1,4 +1,7 @@
-"""Keys that are too long for LMDB, beside short ones. `test_model` covers their history and order."""
+"""Keys that are too long for LMDB, beside short ones. `test_model` covers their history and order.
+
+`upkeep` does the state machine's deferred work, such as compaction.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The store compared with a model in plain Python: histories, compactions, commits and crashes in any order."""
+"""The store compared with a model in plain Python: histories, compactions, commits and crashes in any order.
+
+A response is *wanted* if a client of this member waits for it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Packing frees the pages that compaction has thinned out, changes no record, and leaves dense pages alone."""
+"""Packing frees the pages that compaction has thinned out, changes no record, and leaves dense pages alone.
+
+To *pack* is to rewrite the records of sparse LMDB pages onto fewer pages. The *effort* says how much of that is
+worthwhile. `raftkv.state.mvcc.compaction` defines *walk* and *scan*.
+"""
 
 from __future__ import annotations
 

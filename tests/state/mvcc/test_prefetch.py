@@ -1,4 +1,7 @@
-"""Compaction asks the kernel for the pages that it will need, and only for those."""
+"""Compaction asks the kernel for the pages that it will need, and only for those.
+
+`upkeep` does the state machine's deferred work, such as compaction.
+"""
 
 import os
 import random

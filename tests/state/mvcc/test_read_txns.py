@@ -1,4 +1,7 @@
-"""A txn that only reads has the same response in slices as in one step."""
+"""A txn that only reads has the same response in slices as in one step.
+
+A slice is one bounded step of long work. A response is *wanted* if a client of this member waits for it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Ranges that are read in slices do not change while the store does."""
+"""Ranges that are read in slices do not change while the store does.
+
+A slice is one bounded step of long work. A response is *wanted* if a client of this member waits for it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Short ranges take one step with any options, and every way to read a range gives the result of a plain model."""
+"""Short ranges take one step with any options, and every way to read a range gives the result of a plain model.
+
+A response is *wanted* if a client of this member waits for it.
+"""
 
 import random
 

@@ -1,4 +1,8 @@
-"""Reads skip deleted keys after one scan, and find the same keys as a walk over the whole index."""
+"""Reads skip deleted keys after one scan, and find the same keys as a walk over the whole index.
+
+A *sparse* range consists mostly of deleted keys, and the store keeps a list of its existing ones. A response is
+*wanted* if a client of this member waits for it.
+"""
 
 import random
 import tracemalloc

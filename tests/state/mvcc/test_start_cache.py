@@ -1,4 +1,8 @@
-"""A start with a cache builds the same index as one without, and finds the same damage."""
+"""A start with a cache builds the same index as one without, and finds the same damage.
+
+The start cache is a saved copy of the index, and a *renewal* writes it again. `batch` builds a log entry from
+commands.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A write sorts values that do not fit into memory, with the same result as otherwise."""
+"""A write sorts values that do not fit into memory, with the same result as otherwise.
+
+A response is *wanted* if a client of this member waits for it.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
 """Limits on the keys that a command reads and on its response: equal on every node, and never a reason to lose a
 write.
+
+A response is *wanted* on the member whose client waits for it.
 """
 
 from __future__ import annotations

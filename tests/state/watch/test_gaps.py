@@ -1,4 +1,8 @@
-"""A watch from a revision that a jump has skipped ends as compacted. Any other watch continues."""
+"""A watch from a revision that a jump has skipped ends as compacted. Any other watch continues.
+
+A *jump* is the revision bump after a restore. A `Driver` plays the threads and clients around the *hub*, which has all
+watches of a node.
+"""
 
 import pytest
 

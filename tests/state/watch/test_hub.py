@@ -1,5 +1,7 @@
 """The watch hub: every event once, in order, and each revision in one response, also for slow, lagging and compacted
 watches.
+
+A `Driver` plays the threads and clients around the *hub*, which has all watches of a node.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Large events within the memory budget: watchers share them, wait for them, or end, but never skip one."""
+"""Large events within the memory budget: watchers share them, wait for them, or end, but never skip one.
+
+A watcher *starves* while it waits for memory. A `Driver` plays the threads and clients around the *hub*, which has all
+watches of a node.
+"""
 
 from __future__ import annotations
 

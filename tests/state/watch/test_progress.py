@@ -1,4 +1,7 @@
-"""A progress response is never below an event of its stream, and waits for nothing else."""
+"""A progress response is never below an event of its stream, and waits for nothing else.
+
+A `Driver` plays the threads and clients around the *hub*, which has all watches of a node.
+"""
 
 from raftkv.state.watch import WatchLimits
 from tests.state.watch.support import Driver

@@ -1,4 +1,8 @@
-"""A watch that resumes reads its own events instead of the whole history, and gets those of a plain scan."""
+"""A watch that resumes reads its own events instead of the whole history, and gets those of a plain scan.
+
+`raftkv.state.watch.cohorts` defines *cohort*. A `Driver` plays the threads and clients around the *hub*, which has all
+watches of a node.
+"""
 
 import random
 
