@@ -1,5 +1,7 @@
 """The shipped files for systemd, containers and Kubernetes start the documented nodes, as far as this can be tested
 without them.
+
+The doctor is the health check `raftkv doctor`. docs/glossary.md explains *secret*.
 """
 
 from __future__ import annotations

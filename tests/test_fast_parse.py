@@ -1,4 +1,7 @@
-"""Requests that are parsed without protobuf have the same meaning as with it."""
+"""Requests that are parsed without protobuf have the same meaning as with it.
+
+A *plain* put has a key and a value, and no options.
+"""
 
 from __future__ import annotations
 

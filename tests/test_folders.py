@@ -1,3 +1,5 @@
+"""Listings of keys as folders: keys with a common part up to a slash count as one line."""
+
 from __future__ import annotations
 
 from bisect import bisect_left

@@ -1,6 +1,8 @@
 """The installer puts the locked versions beside those that run. `tests/docs/test_production.py` runs it under systemd.
 
 Here, it writes below a temporary directory, and has stand-ins for venv, pip and the system's commands.
+
+docs/glossary.md explains *secret*.
 """
 
 import os

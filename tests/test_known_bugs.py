@@ -1,4 +1,7 @@
-"""The list of known bugs is complete, and every test in it exists."""
+"""The list of known bugs is complete, and every test in it exists.
+
+The list has bugs of other Raft implementations. A *planted* bug is a patch that the simulator must detect.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Which logs belong to one history."""
+"""The rules by which two logs belong to one history.
+
+Each leader writes a random *mark* into its first entry. A log's *lineage* lists its terms with their marks, and the
+first mark is the cluster's *founder*. See `raftkv.lineage`.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
 """Each Prometheus alert fires for its own problem only, and none on a healthy cluster. The dashboard queries existing
 metrics.
+
+A drill (`raftkv drill`) injects faults into a running cluster. docs/glossary.md explains *tie-breaker* and *spare*.
 """
 
 from __future__ import annotations

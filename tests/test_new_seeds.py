@@ -1,6 +1,9 @@
 """Before a release: the simulator, the nemesis and the differential test, with seeds that follow from the commit.
 
 A failure prints the command that repeats it. After the repair, add its seed to the fixed ones of its tier or test.
+
+The nemesis injects random faults into real nodes, and the differential test compares raftkv with etcd. `tests.sim`
+describes the tiers of the simulator.
 """
 
 import subprocess

@@ -1,4 +1,7 @@
-"""The division of the long tests between CI and `make test-release`."""
+"""The division of the long tests between CI and `make test-release`.
+
+CI runs only a share of the cases that are marked `rotated`, and the commit decides which.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The table of small thresholds fits raftkv, and leaves nothing behind."""
+"""The table of small thresholds fits raftkv, and leaves nothing behind.
+
+Short test runs use these values, to reach the mechanisms that normally begin at large sizes.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When a base waits for the end of an import."""
+"""The backup delays a new base, which is a snapshot in its archive, until an import (a burst of writes) has ended."""
 
 from __future__ import annotations
 

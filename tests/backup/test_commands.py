@@ -1,4 +1,10 @@
-"""`raftkv revert --prefix`, `history --prefix`, `doctor` and `take-over` with a running member."""
+"""`raftkv revert --prefix`, `history --prefix`, `doctor` and `take-over` with a running member.
+
+`raftkv.backup` explains the parts of a continuous backup, such as its archive, timelines, bases and standby. The
+doctor is the health check `raftkv doctor`. docs/glossary.md explains *jump*, *founder* and *namespace*. `backing_up`
+runs a backup on a thread, and yields its `board`, the state that its threads share. `at` runs a command at the member
+of a `caller`.
+"""
 
 from __future__ import annotations
 

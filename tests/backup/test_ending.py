@@ -1,4 +1,8 @@
-"""The orderly end of a backup, and what its process tells a person or an application."""
+"""The orderly end of a backup process, and its reports to a person or an application.
+
+`raftkv.backup` explains the parts of a continuous backup, such as its archive, timelines, bases and standby.
+`backing_up` runs a backup on a thread, and yields its `board`, the state that its threads share.
+"""
 
 from __future__ import annotations
 

@@ -1,3 +1,5 @@
+"""The envelope of each object in a backup archive: its format version, compression, encryption and digest."""
+
 from __future__ import annotations
 
 import hashlib

@@ -1,4 +1,7 @@
-"""Restores from `format-1`, an archive that `make_archive.py` has written. Every later release must read it."""
+"""Restores from `format-1`, an archive that `make_archive.py` has written. Every later release must read it.
+
+`raftkv.backup` explains the parts of a continuous backup, such as its archive, timelines, bases and standby.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Green means restorable."""
+"""`raftkv backup status` and `verify` report a backup as healthy only if it can be restored.
+
+A *proof* is a test restore that has succeeded. `raftkv.backup` explains the parts of a continuous backup, such as its
+archive, timelines, bases and standby. `backing_up` runs a backup on a thread, and yields its `board`, the state that
+its threads share. `at` runs a command at the member of a `caller`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""What protects the last copy of a cluster, and the members from a failing backup. No test needs a cluster."""
+"""The checks that protect the last copy of a cluster's data, and the members from a failing backup.
+
+No test needs a cluster. `raftkv.backup` explains the parts of a continuous backup, such as its archive, timelines,
+bases and standby. docs/glossary.md explains *founder*.
+"""
 
 from __future__ import annotations
 

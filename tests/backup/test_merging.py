@@ -1,3 +1,5 @@
+"""Merging the small log segments of a backup archive into larger objects, called *packs*."""
+
 from __future__ import annotations
 
 import pytest

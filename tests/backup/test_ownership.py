@@ -1,4 +1,9 @@
-"""A live cluster keeps its archive."""
+"""A backup archive does not pass to another cluster while its own cluster is alive.
+
+`raftkv.backup` explains the parts of a continuous backup, such as its archive, timelines, bases and standby.
+docs/glossary.md explains *founder*. `backing_up` runs a backup on a thread, and yields its `board`, the state that its
+threads share. `at` runs a command at the member of a `caller`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Archives in S3 and in directories, when requests or single objects fail."""
+"""Archives in S3 and in directories, when requests or single objects fail.
+
+A *place* is the directory or bucket that holds the objects of a backup archive. `raftkv.backup` explains the parts of
+a continuous backup, such as its archive, timelines, bases and standby.
+"""
 
 from __future__ import annotations
 

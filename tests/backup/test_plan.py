@@ -1,4 +1,8 @@
-"""A restore gives what was asked for, or fails."""
+"""A restore from a backup archive gives the requested revision or time, or fails.
+
+`raftkv.backup` explains the parts of a continuous backup, such as its archive, timelines, bases and standby.
+docs/glossary.md explains *jump*.
+"""
 
 from __future__ import annotations
 

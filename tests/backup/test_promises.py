@@ -1,4 +1,8 @@
-"""Checks the four promises of `docs/backup.md` against a model, during random histories in virtual time."""
+"""Checks the four promises of `docs/backup.md` against a model, during random histories in virtual time.
+
+`raftkv.backup` explains the parts of a continuous backup, such as its archive, timelines, bases and standby.
+docs/glossary.md explains *founder*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Only the archive's own retention deletes."""
+"""A backup deletes old objects only by the retention period that is stored in its archive.
+
+`raftkv.backup` explains the parts of a continuous backup, such as its archive, timelines, bases and standby.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""An entry of an archive that the cluster has applied, but that meets a bug in a replay."""
+"""An entry of an archive that the cluster has applied, but that meets a bug in a replay.
+
+`raftkv.backup` explains the parts of a continuous backup, such as its archive, timelines, bases and standby.
+`backing_up` runs a backup on a thread, and yields its `board`, the state that its threads share. `at` runs a command
+at the member of a `caller`.
+"""
 
 import re
 from contextlib import closing

@@ -1,3 +1,5 @@
+"""Parsing the time to which a backup is restored."""
+
 from __future__ import annotations
 
 from datetime import UTC, datetime

@@ -1,4 +1,8 @@
-"""The comparison with the last release, with invented results."""
+"""The comparison with the last release, with invented results.
+
+A *figure* is one measured number, a *pair* is one run of each build, and a *mix* is a workload of several kinds of
+calls.
+"""
 
 import random
 import subprocess

@@ -1,4 +1,7 @@
-"""Short forms of the proofs in `benchmarks.disaster`, which check their own results."""
+"""Short runs of `benchmarks.disaster`, which destroys and restores clusters, and checks its own results.
+
+In a *take-over*, the database that the backup keeps current becomes a new cluster.
+"""
 
 from __future__ import annotations
 

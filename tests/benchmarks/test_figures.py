@@ -1,4 +1,8 @@
-"""`make figures`, with invented results."""
+"""`make figures`, with invented results.
+
+That command measures the manual's tables and charts. A *part* is one group of measurements, a *mix* is a workload of
+several kinds of calls, and a *turn* is one short run of one system.
+"""
 
 import importlib
 import json

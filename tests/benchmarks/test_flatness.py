@@ -1,3 +1,5 @@
+"""The check that a series of measurements, such as a node's memory, is *flat*: it has stopped growing."""
+
 from __future__ import annotations
 
 import pytest

@@ -1,4 +1,8 @@
-"""Small fleets on the production installation. The tests assert counts, because times depend on the host."""
+"""Small fleets on the production installation. The tests assert counts, because times depend on the host.
+
+A *fleet* is a large number of clients that hold leases. `production` runs three members with TLS and users, called a
+*site*.
+"""
 
 import json
 import subprocess

@@ -1,3 +1,5 @@
+"""The benchmarks' use of h2load, the HTTP/2 load generator of nghttp2: its input, and the parsing of its output."""
+
 from __future__ import annotations
 
 import pytest

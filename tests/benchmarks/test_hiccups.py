@@ -1,4 +1,4 @@
-"""A hiccup is a delay, never an error: some rows of the benchmark."""
+"""Some rows of `benchmarks.hiccups`: a short pause of a process, a disk or a link causes a delay, and no error."""
 
 import json
 import subprocess

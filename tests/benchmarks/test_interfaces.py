@@ -1,4 +1,7 @@
-"""The rows and marks of the benchmark of all interfaces."""
+"""`benchmarks.interfaces`, which times every public call and command.
+
+A *row* is one of these measurements. It is *marked* if its cost needs attention.
+"""
 
 import inspect
 import re

@@ -1,3 +1,5 @@
+"""`python -m benchmarks` lists the benchmarks."""
+
 import re
 import subprocess
 import sys

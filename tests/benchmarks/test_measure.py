@@ -1,3 +1,5 @@
+"""The code that the benchmarks share to alternate between systems, and to check their counts of writes."""
+
 from __future__ import annotations
 
 import pytest

@@ -1,4 +1,8 @@
-"""The benchmark with etcd's Go client."""
+"""The benchmark with etcd's Go client.
+
+A *mix* is a workload of several kinds of calls. The systems take *turns*, which are short runs that are compared in
+pairs. `production` runs three members with TLS and users, called a *site*.
+"""
 
 import json
 import random

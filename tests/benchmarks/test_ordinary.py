@@ -1,4 +1,4 @@
-"""What a lone call costs a cluster of three, and that the steady load runs."""
+"""The cost of a single call in an idle cluster of three, and a short run of the steady load of `benchmarks.ordinary`."""
 
 from contextlib import closing
 

@@ -1,3 +1,5 @@
+"""The options and the printed ratios of the throughput benchmark."""
+
 from __future__ import annotations
 
 from typing import Any

@@ -1,4 +1,4 @@
-"""The counting of a node's work."""
+"""`benchmarks.work` counts the function calls of a node, by package."""
 
 import sys
 from collections import Counter

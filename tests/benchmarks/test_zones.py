@@ -1,4 +1,7 @@
-"""A short run of the benchmark of zones, and its checks with invented results."""
+"""A short run of the benchmark of zones, and its checks with invented results.
+
+A zone is *dark* while all its packets are dropped.
+"""
 
 import json
 import subprocess

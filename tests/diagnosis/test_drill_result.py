@@ -1,4 +1,7 @@
-"""Reading the result of a drill from its key, which any client may have written."""
+"""Reading the result of a drill from its key, which any client may have written.
+
+A drill (`raftkv drill`) injects faults into a running cluster.
+"""
 
 from __future__ import annotations
 

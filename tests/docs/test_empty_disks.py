@@ -1,4 +1,8 @@
-"""The commands with which a guide ends create no second cluster, even with an empty disk and no answer from the others."""
+"""The commands with which a guide ends create no second cluster, even with an empty disk and no answer from the others.
+
+A *second cluster* is an empty one that members create by mistake after they have lost their disks. docs/glossary.md
+explains *tie-breaker*.
+"""
 
 import re
 import shlex

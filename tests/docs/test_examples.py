@@ -1,4 +1,8 @@
-"""The examples of the manual do what it says."""
+"""The examples of the manual do what it says.
+
+A page's *ground* is the directory and the nodes with which its examples run. `tests/docs/__init__.py` has the rules
+for examples. docs/glossary.md explains *namespace*.
+"""
 
 from __future__ import annotations
 

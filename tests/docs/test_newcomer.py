@@ -1,6 +1,8 @@
 """The first commands of the README, the tutorial and Getting started, exactly as printed.
 
 They install raftkv into an empty home directory, and run in a network namespace, so that no address is replaced.
+
+docs/glossary.md explains *secret*.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""An installation with its own certificates keeps working under systemd, and moves to a secret as the guide says."""
+"""An installation with its own certificates keeps working under systemd, and moves to a secret as the guide says.
+
+The doctor is the health check `raftkv doctor`. docs/glossary.md explains *secret*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The production guide works as it is printed, from empty hosts to a restored cluster."""
+"""The production guide works as it is printed, from empty hosts to a restored cluster.
+
+The doctor is the health check `raftkv doctor`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The tutorial works as it is printed: its programs are saved under their names, and its commands run in one shell."""
+"""The tutorial works as it is printed: its programs are saved under their names, and its commands run in one shell.
+
+A *ground* is the directory and the environment in which the commands run.
+"""
 
 import re
 import time

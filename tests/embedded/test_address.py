@@ -1,4 +1,4 @@
-"""When a member has to publish its address."""
+"""An embedded member (`raftkv.member`) publishes its address when that has changed."""
 
 from __future__ import annotations
 

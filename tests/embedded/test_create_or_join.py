@@ -1,4 +1,4 @@
-"""Checks of the address that a new member gives to the other hosts."""
+"""Checks of the address that a new embedded member (`raftkv.member`) gives to the other hosts."""
 
 from __future__ import annotations
 

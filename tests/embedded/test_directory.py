@@ -1,4 +1,4 @@
-"""The directory of a member."""
+"""The directory of an embedded member (`raftkv.member`), with its data and its sockets."""
 
 from __future__ import annotations
 

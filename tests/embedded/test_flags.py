@@ -1,4 +1,4 @@
-"""Flags that an application sets for its member."""
+"""Flags that an application passes to `raftkv.member`, which runs a cluster member for it."""
 
 from __future__ import annotations
 

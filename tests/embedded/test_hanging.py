@@ -1,4 +1,7 @@
-"""A member that hangs is restarted, and no other is."""
+"""An embedded member (`raftkv.member`) that hangs is restarted, and no other is.
+
+Workers are the processes of the application. `home` is the member's directory.
+"""
 
 from __future__ import annotations
 

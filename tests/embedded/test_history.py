@@ -1,4 +1,7 @@
-"""A member compacts its history without an operator."""
+"""A member compacts its history without an operator.
+
+It is an embedded member, which an application starts with `raftkv.member`. `home` is the member's directory.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Applications on several hosts. Each host has a loopback address of its own."""
+"""Applications on several hosts. Each host has a loopback address of its own.
+
+Each runs a member of one cluster with `raftkv.member`. The doctor is the health check `raftkv doctor`.
+docs/glossary.md explains *tie-breaker*.
+"""
 
 from __future__ import annotations
 

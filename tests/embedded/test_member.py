@@ -1,4 +1,7 @@
-"""`raftkv.member`: one member for all processes of a host."""
+"""`raftkv.member`: one member for all processes of a host.
+
+It runs a cluster member for an application, whose processes are called *workers*. `home` is the member's directory.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Real web servers with several workers, which start, fork, replace and end them in their own ways."""
+"""Real web servers with several workers, which start, fork, replace and end them in their own ways.
+
+`home` is the member's directory.
+"""
 
 from __future__ import annotations
 

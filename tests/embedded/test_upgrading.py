@@ -1,4 +1,8 @@
-"""A newer version of the application replaces the member that an older one has started."""
+"""A newer version of the application replaces the member that an older one has started.
+
+An application runs its member with `raftkv.member`, and its processes are called *workers*. `home` is the member's
+directory.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The example of the README: `docs/examples/web_application.py`."""
+"""The example of the README: `docs/examples/web_application.py`.
+
+`home` is the member's directory.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""A backlog on all members takes no lease. `benchmarks.backlog` has real loads; here, the state machines sleep."""
+"""No lease expires while all members have a backlog of committed entries to apply.
+
+`benchmarks.backlog` has real loads; here, the state machines sleep. Small work is what the event loop applies or reads
+itself, instead of the apply thread. `production` runs three members with TLS and users, called a *site*.
+"""
 
 import asyncio
 import subprocess

@@ -1,4 +1,8 @@
-"""Processes that die under load: afterwards every node has every acknowledged write, and the hashes are equal."""
+"""Processes that die under load: afterwards every node has every acknowledged write, and the hashes are equal.
+
+`load` keeps writing during its block, and then checks that no acknowledged write is missing. `write` waits for a
+number of further writes.
+"""
 
 from __future__ import annotations
 

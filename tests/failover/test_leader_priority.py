@@ -1,4 +1,8 @@
-"""`--leader-priority` on real members. `tests/sim/minority/test_placement.py` has the other cases."""
+"""`--leader-priority` on real members. `tests/sim/minority/test_placement.py` has the other cases.
+
+`load` keeps writing during its block, and then checks that no acknowledged write is missing. `write` waits for a
+number of further writes.
+"""
 
 import subprocess
 import sys

@@ -1,4 +1,8 @@
-"""Cut links and hung processes: no stale response, and no acknowledged write is lost."""
+"""Cut links and hung processes: no stale response, and no acknowledged write is lost.
+
+`load` keeps writing during its block, and then checks that no acknowledged write is missing. `write` waits for a
+number of further writes.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,8 @@
 """Membership changes under load: no request fails, no acknowledged write is lost, and removed members stop by
 themselves.
+
+`load` keeps writing during its block, and then checks that no acknowledged write is missing. `write` waits for a
+number of further writes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Spares replace voters that are lost at random."""
+"""Spares replace voters that are lost at random.
+
+A *spare* is a learner that the leader promotes by itself in place of a lost voter.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""A leader with a failing disk gives up leadership: writes continue, and no acknowledged write is lost."""
+"""A leader with a failing disk gives up leadership: writes continue, and no acknowledged write is lost.
+
+A drill (`raftkv drill`) injects faults into a running cluster. `load` keeps writing during its block, and then checks
+that no acknowledged write is missing. `write` waits for a number of further writes.
+"""
 
 from __future__ import annotations
 

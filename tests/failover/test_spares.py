@@ -1,4 +1,9 @@
-"""Spares replace voters that are gone, in real clusters under load."""
+"""Spares replace voters that are gone, in real clusters under load.
+
+A *spare* is a learner that the leader promotes by itself in place of a lost voter. The doctor is the health check
+`raftkv doctor`. `load` keeps writing during its block, and then checks that no acknowledged write is missing. `write`
+waits for a number of further writes.
+"""
 
 from __future__ import annotations
 

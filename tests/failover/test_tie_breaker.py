@@ -1,4 +1,7 @@
-"""Two, three and four real nodes with a record: half of the voters may be killed, then half of the rest."""
+"""Two, three and four real nodes with a tie-breaker: half of the voters may be killed, then half of the rest.
+
+The tie-breaker is a *record* outside the cluster that acts as one more vote.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""The votes of real clusters spread over the zones, beside a running application."""
+"""The votes of real clusters spread over the zones, beside a running application.
+
+A vote *moves* when the leader swaps a voter and a spare, which is a learner that can replace one. It is *held back* if
+the leader does not promote a spare because of its zone. `load` keeps writing during its block, and then checks that no
+acknowledged write is missing.
+"""
 
 import shutil
 from contextlib import ExitStack, suppress

@@ -1,4 +1,8 @@
-"""A forked node or command looks like an executed one. These tests also pass with forking turned off."""
+"""A forked node or command looks like an executed one. These tests also pass with forking turned off.
+
+To save time, tests fork their nodes from a *template*, a process that already has the imports. The doctor is the
+health check `raftkv doctor`. `production` runs three members with TLS and users, called a *site*.
+"""
 
 import os
 import shlex

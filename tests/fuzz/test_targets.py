@@ -1,4 +1,4 @@
-"""A short run of each target, without coverage guidance."""
+"""A short run of each fuzzing target, without coverage guidance."""
 
 import random
 

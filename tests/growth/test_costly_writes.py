@@ -1,4 +1,8 @@
-"""Writes near many keys cost what their own job needs."""
+"""Writes near many keys cost what their own job needs.
+
+The tests count the work, such as the Python lines that run, instead of timing it. `upkeep` does the state machine's
+deferred work, such as compaction. docs/glossary.md explains *session*.
+"""
 
 from contextlib import closing
 

@@ -1,4 +1,8 @@
-"""Reading the changes of a large revision."""
+"""Reading the changes of a large revision.
+
+`growth` measures how many times as long ten times the work takes. A response is *wanted* if a client of this member
+waits for it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The sessions of very many clients."""
+"""The sessions of very many clients.
+
+`growth` measures how many times as long ten times the work takes. docs/glossary.md explains *session*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A request in an unusual encoding has the same result as in the usual one, or is refused."""
+"""A request in an unusual encoding has the same result as in the usual one, or is refused.
+
+The *twins* are two equal nodes, of which one gets the unusual encoding.
+"""
 
 import shutil
 from pathlib import Path

@@ -2,6 +2,10 @@
 
 Each test takes rights away while one member cannot notice, and then writes secrets. All calls begin while that member is
 in its state, and end after it has left the state. Afterwards, root must get what the others did not.
+
+A *route* is gRPC, JSON or the node's web page. A *blank* member is a new one that does not have the cluster's users
+yet. A drill (`raftkv drill`) injects faults into a running cluster. The flight record is a node's own list of
+elections and failures. docs/glossary.md explains *spare*.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""With users, a change of the members needs root at a peer port, too. The peers of this cluster have no TLS."""
+"""With users, a change of the members needs root at a peer port, too. The peers of this cluster have no TLS.
+
+A member's *data ID* is the random ID of its data directory, which its peers have recorded. A roster is the member
+table that one node sends to another. docs/glossary.md explains *tie-breaker*.
+"""
 
 import asyncio
 import shutil

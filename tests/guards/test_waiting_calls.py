@@ -1,4 +1,8 @@
-"""A call whose caller loses its rights at the worst moment. The members run in this process, and are held on purpose."""
+"""A call whose caller loses its rights at the worst moment. The members run in this process, and are held on purpose.
+
+`raftkv.server.auth.blank_member` defines *blank*. docs/glossary.md explains *tie-breaker* and *founder*. The members
+run in this process. While `is_held` is set, a member's log or applier (its state machine) is paused.
+"""
 
 import asyncio
 from types import SimpleNamespace

@@ -1,4 +1,7 @@
-"""The start of a member whose database lacks the last entries of its log, or whose disk has moved."""
+"""The start of a member whose database lacks the last entries of its log, or whose disk has moved.
+
+`simulate` runs a test on a simulated cluster, in virtual time. `hosts` runs real nodes on numbered hosts.
+"""
 
 from __future__ import annotations
 

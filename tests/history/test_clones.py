@@ -1,4 +1,8 @@
-"""Copies of members that run beside the cluster do not harm it."""
+"""Copies of members that run beside the cluster do not harm it.
+
+A *clone* is a second process that runs with a copy of a member's data. docs/glossary.md explains *tie-breaker*.
+`simulate` runs a test on a simulated cluster, in virtual time.
+"""
 
 from __future__ import annotations
 

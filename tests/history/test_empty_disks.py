@@ -1,4 +1,7 @@
-"""A member that starts with an empty disk makes no other member give up its data, and answers nothing wrong."""
+"""A member that starts with an empty disk makes no other member give up its data, and answers nothing wrong.
+
+The doctor is the health check `raftkv doctor`. `hosts` runs real nodes on numbered hosts.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Every way back, with its plain command, is safe for etcd's Go client and for both Python clients, which keep running."""
+"""Every way back, with its plain command, is safe for etcd's Go client and for both Python clients, which keep running.
+
+A *way back* is an operation that can lose recent writes, such as a restore, or a *force* (`--force-new-cluster`).
+Tokens are the fencing tokens of locks. `hosts` runs real nodes on numbered hosts.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Seeded orders in which members and their clones start, crash and are cut off. No clone can reach its own original."""
+"""Seeded orders in which members and their clones start, crash and are cut off. No clone can reach its own original.
+
+A *clone* is a second process that runs with a copy of a member's data. `simulate` runs a test on a simulated cluster,
+in virtual time.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Clients keep running while the store goes back, by a snapshot restore, a backup restore, a force or a copy."""
+"""Clients keep running while the store goes back, by a snapshot restore, a backup restore, a force or a copy.
+
+To *go back* is to lose recent writes. A *force* is `--force-new-cluster`, and a *copy* is a start from copied files.
+Each begins a new *timeline* (`raftkv.net.timelines`). Tokens are the fencing tokens of locks. docs/glossary.md
+explains *jump* and *mirror*. `hosts` runs real nodes on numbered hosts. `backing_up` runs a backup on a thread, and
+yields its `board`, the state that its threads share.
+"""
 
 from __future__ import annotations
 

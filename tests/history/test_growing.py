@@ -1,4 +1,7 @@
-"""`member add` grows a cluster of one, which is how etcd's users recover from the loss of a quorum."""
+"""`member add` grows a cluster of one, which is how etcd's users recover from the loss of a quorum.
+
+`hosts` runs real nodes on numbered hosts.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Routine work of an operator or a deployment tool."""
+"""Routine work of an operator or a deployment tool.
+
+`hosts` runs real nodes on numbered hosts.
+"""
 
 import pytest
 

@@ -1,4 +1,8 @@
-"""Pods get new addresses while DNS still has the old ones, which pods of another installation might have taken."""
+"""Pods get new addresses while DNS still has the old ones, which pods of another installation might have taken.
+
+A *clone* is a second process that runs with a copy of a member's data. `simulate` runs a test on a simulated cluster,
+in virtual time.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""A member that starts with an older copy of its disk never makes acknowledged writes disappear unnoticed."""
+"""A member that starts with an older copy of its disk never makes acknowledged writes disappear unnoticed.
+
+The doctor is the health check `raftkv doctor`. docs/glossary.md explains *tie-breaker*. `hosts` runs real nodes on
+numbered hosts.
+"""
 
 from __future__ import annotations
 

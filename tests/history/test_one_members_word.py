@@ -1,4 +1,8 @@
-"""What a single member reports does not stop a working majority, unless it proves that the majority is outdated."""
+"""A report of a single member does not stop a working majority, unless it proves that the majority is outdated.
+
+A *forced* member is one that was started with `--force-new-cluster`. An incarnation is the number of a node's start.
+docs/glossary.md explains *spare*. `simulate` runs a test on a simulated cluster, in virtual time.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The lost members return after `--force-new-cluster` and a join."""
+"""The lost members return after `--force-new-cluster` and a join.
+
+The doctor is the health check `raftkv doctor`. `hosts` runs real nodes on numbered hosts.
+"""
 
 from __future__ import annotations
 

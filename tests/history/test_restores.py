@@ -1,4 +1,8 @@
-"""Restored members belong together only if their first state is the same."""
+"""Restored members belong together only if their first state is the same.
+
+The doctor is the health check `raftkv doctor`. docs/glossary.md explains *session*. `hosts` runs real nodes on
+numbered hosts.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an operator does to take a store back, or to move it. Its clients keep the addresses of hosts 1 to 3."""
+"""Operations that take a store back to an older state, or move it. Its clients keep the addresses of hosts 1 to 3."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The commands of docs/kubernetes.md that move Kubernetes' store from etcd to raftkv work as printed."""
+"""The commands of docs/kubernetes.md that move Kubernetes' store from etcd to raftkv work as printed.
+
+docs/glossary.md explains *secret*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Faults that the checks must find, because checks that never fail prove nothing."""
+"""Faults that the checks must find, because checks that never fail prove nothing.
+
+Each test is a control experiment for the nemesis, which injects faults into real nodes and checks the clients'
+histories.
+"""
 
 from __future__ import annotations
 

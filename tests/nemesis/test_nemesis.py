@@ -1,4 +1,7 @@
-"""One round of the nemesis for each kind of fault. `make nemesis` runs as many as there is time for."""
+"""One round of the nemesis for each kind of fault. `make nemesis` runs as many as there is time for.
+
+A round injects faults into real nodes under load, repairs them, and checks the clients' histories.
+"""
 
 from __future__ import annotations
 

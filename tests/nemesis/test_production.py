@@ -1,4 +1,8 @@
-"""Two rounds on the installation of the production guide, and a control. `tests.nemesis.production` runs more."""
+"""Two rounds on the installation of the production guide, and a control. `tests.nemesis.production` runs more.
+
+A round of the nemesis injects faults under load, and checks the results. A *control* plants a bug that it must find.
+The start cache is a saved copy of the index.
+"""
 
 from __future__ import annotations
 

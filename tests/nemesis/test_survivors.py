@@ -1,4 +1,9 @@
-"""One round with faults of name servers, logs and certificates, and a control. `tests.nemesis.survivors` runs more."""
+"""One round with faults of name servers, logs and certificates, and a control. `tests.nemesis.survivors` runs more.
+
+A round of the nemesis injects faults under load, and checks the results. A *control* plants a bug that it must find. A
+member's *surroundings* are its name servers, logs and certificate files. `with_resolver` runs a test in a process with
+name servers that the test controls.
+"""
 
 import itertools
 import random

@@ -1,4 +1,7 @@
-"""Rounds of the nemesis in which whole zones fail, and the planted bug that they must find."""
+"""Rounds of the nemesis in which whole zones fail, and the planted bug that they must find.
+
+A round injects faults into real nodes under load, repairs them, and checks the clients' histories.
+"""
 
 import sys
 

@@ -1,4 +1,7 @@
-"""The databases, logs and snapshots of every release have the recorded contents. No node runs in these tests."""
+"""The databases, logs and snapshots of every release have the recorded contents. No node runs in these tests.
+
+`upkeep` does the state machine's deferred work, such as compaction.
+"""
 
 from contextlib import closing
 

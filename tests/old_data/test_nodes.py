@@ -1,4 +1,7 @@
-"""Today's nodes serve the directories, snapshots and archives of every release."""
+"""Today's nodes serve the directories, snapshots and archives of every release.
+
+docs/glossary.md explains *timeline*.
+"""
 
 import json
 import sys

@@ -1,4 +1,4 @@
-"""What a load costs a cluster: requests, log entries, messages between members, and processor time."""
+"""The costs of a load for a cluster: requests, log entries, messages between members, and processor time."""
 
 from __future__ import annotations
 

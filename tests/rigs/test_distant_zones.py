@@ -1,4 +1,7 @@
-"""The rig delays and drops the packets that it should, and no others."""
+"""The rig delays and drops the packets that it should, and no others.
+
+The rig simulates zones with network namespaces. A zone or link is *dark* while all its packets are dropped.
+"""
 
 import socket
 import time

@@ -1,3 +1,5 @@
+"""The helpers that read the memory of a process from /proc."""
+
 import mmap
 import os
 from pathlib import Path

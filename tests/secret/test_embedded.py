@@ -1,4 +1,9 @@
-"""`raftkv.member` with a secret, and its refusal to be open by default."""
+"""`raftkv.member` with a secret, and its refusal to be open by default.
+
+The *secret* is a line of text from which members derive their certificates, and a *login* is a file with which an
+application connects. `home` is the member's directory. A `site` is a directory with a secret, in which a test starts
+members.
+"""
 
 from __future__ import annotations
 

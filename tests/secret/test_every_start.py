@@ -1,4 +1,9 @@
-"""No moment is open: each way to start a member, crossed with each caller that has no rights, at each port."""
+"""A member with a secret is never open: each way to start it, with each caller that has no rights, at each port.
+
+The *secret* is a line of text from which members derive their certificates, and a *login* is a file with which an
+application connects. A `site` is a directory with a secret, in which a test starts members. `running` has one member
+that runs already.
+"""
 
 from __future__ import annotations
 

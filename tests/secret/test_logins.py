@@ -1,4 +1,10 @@
-"""One login file serves each kind of client, and gives exactly the rights that it was created with."""
+"""One login file serves each kind of client, and gives exactly the rights that it was created with.
+
+The doctor is the health check `raftkv doctor`. The page is the web interface that every node serves at `/`. The
+*secret* is a line of text from which members derive their certificates, and a *login* is a file with which an
+application connects. docs/glossary.md explains *tie-breaker* and *namespace*. A `site` is a directory with a secret,
+in which a test starts members. `running` has one member that runs already.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""A cluster moves to a secret, and from one secret to the next, without losing data."""
+"""A cluster moves to a secret, and from one secret to the next, without losing data.
+
+The *secret* is a line of text from which members derive their certificates, and a *login* is a file with which an
+application connects. A `site` is a directory with a secret, in which a test starts members.
+"""
 
 from __future__ import annotations
 

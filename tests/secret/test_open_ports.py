@@ -1,4 +1,9 @@
-"""An open port needs `--insecure` if raftkv chose it, or if it undoes another protection."""
+"""An open port needs `--insecure` if raftkv chose it, or if it undoes another protection.
+
+A port is *open* if other hosts can reach it and it has no TLS, or is a peer port that asks for no certificate. The
+*secret* is a line of text from which members derive their certificates. A `site` is a directory with a secret, in
+which a test starts members.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The text of a secret, its commands, and the certificates that follow from it."""
+"""The text of a secret, its commands, and the certificates that follow from it.
+
+The *secret* is a line of text from which members derive their certificates, and a *login* is a file with which an
+application connects.
+"""
 
 from __future__ import annotations
 

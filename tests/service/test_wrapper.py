@@ -1,4 +1,10 @@
-"""The promises of `raftkv lock --service` about processes, signals, exit codes and its log."""
+"""The promises of `raftkv lock --service` about processes, signals, exit codes and its log.
+
+The *wrapper* is that command. It runs a service while it holds the lock, and is a *standby* while it waits. Its
+*guard* is a child process that ends the service if the lock is lost. A *side* is a server with the tokens of its
+users, and `by` names the user who makes a call. `production` runs three members with TLS and users, called a *site*.
+`relays_to` puts TCP relays with adjustable faults before servers.
+"""
 
 import os
 import shlex

@@ -1,4 +1,8 @@
-"""Gunicorn in three zones, with mutual TLS and a user who has one prefix. Clients and members use host names."""
+"""Gunicorn in three zones, with mutual TLS and a user who has one prefix. Clients and members use host names.
+
+Each instance runs under a *wrapper*, `raftkv lock --service`, so that only one is active. A `Term` is a period in
+which one instance has worked. `with_resolver` runs a test in a process with name servers that the test controls.
+"""
 
 import random
 import sys

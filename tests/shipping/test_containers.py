@@ -1,4 +1,7 @@
-"""The image and the compose file under podman, which gets its own storage, network and processes."""
+"""The image and the compose file under podman, which gets its own storage, network and processes.
+
+docs/glossary.md explains *secret*.
+"""
 
 import json
 import os

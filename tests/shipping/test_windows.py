@@ -1,6 +1,8 @@
 """Both clients and the commands on Windows, against a Linux node with mutual TLS and users.
 
 Each test runs in a quick simulation, and before a release on Windows' Python under Wine. Neither is Windows.
+
+The doctor is the health check `raftkv doctor`. `production` runs three members with TLS and users, called a *site*.
 """
 
 import json

@@ -16,6 +16,8 @@ break. The second phase tests liveness. The simulator repairs a quorum while the
 quorum must elect a leader and commit entries. At the end, the simulator repairs all nodes, and they must catch up
 without another election.
 
+The simulator has ten *tiers*, each in a package of its own. They are numbered from one in this order:
+
 - `core` runs Raft cores with simulated disks, networks and state machines, a thousand runs per minute.
 - `nodes` runs all code of `raftkv serve` between its sockets and the operating system: the node, the state machine
   on LMDB, the log and its recovery. It simulates the event loop's time and the disk of the log.

@@ -1,4 +1,7 @@
-"""Members that apply deletions in steps agree with each other, through crashes, snapshots and elections."""
+"""Members that apply deletions in steps agree with each other, through crashes, snapshots and elections.
+
+`tests.sim` describes the simulator and its tiers.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Some seed catches every planted bug, so the checkers work. `make mutants` prints the whole table."""
+"""Some seed catches every planted bug, so the checkers work. `make mutants` prints the whole table.
+
+`tests.sim` describes the simulator and its tiers.
+"""
 
 from __future__ import annotations
 

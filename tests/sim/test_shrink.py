@@ -1,4 +1,7 @@
-"""Reducing a failing run to the faults that it needs."""
+"""Reducing a failing run to the faults that it needs.
+
+`tests.sim` describes the simulator and its tiers.
+"""
 
 from __future__ import annotations
 

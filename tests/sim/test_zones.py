@@ -1,4 +1,7 @@
-"""Seeds in which whole zones fail. `make sim FIRST=1000000` runs more."""
+"""Seeds in which whole zones fail. `make sim FIRST=1000000` runs more.
+
+`tests.sim` describes the simulator and its tiers.
+"""
 
 import pytest
 

@@ -1,4 +1,8 @@
-"""The backstop: whose connections it closes, and when it closes none."""
+"""The backstop closes clients' connections when a member's memory nears its limit.
+
+The *weight* of a connection is the memory that is attributed to it. A *stranger* is a connection without a login.
+`raftkv.system.memory_budget` defines *short* and *critical*.
+"""
 
 from __future__ import annotations
 

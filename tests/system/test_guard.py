@@ -1,4 +1,7 @@
-"""The command of a lock does not begin if its guard dies between fork and exec."""
+"""The command of a lock does not begin if its guard dies between fork and exec.
+
+The *guard* is the process that runs the command of `raftkv lock`, and ends it when the lock is lost.
+"""
 
 import subprocess
 import sys

@@ -1,3 +1,5 @@
+"""Reading the last lines of log files, and following new ones."""
+
 from __future__ import annotations
 
 from pathlib import Path

@@ -1,4 +1,7 @@
-"""The memory budget: who gets room, who waits, and who is refused."""
+"""The budget for the memory that clients cause: a request gets *room* (a reservation of bytes), waits, or is refused.
+
+A *use* is a kind of memory, such as uploads or responses. `raftkv.system.memory_budget` defines *short*.
+"""
 
 from __future__ import annotations
 

@@ -1,3 +1,5 @@
+"""Starting, inspecting and stopping processes, which are identified by their PID and start time."""
+
 from __future__ import annotations
 
 import os

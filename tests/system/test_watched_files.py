@@ -1,4 +1,7 @@
-"""Files that change apply at once, and files that hang keep their last value."""
+"""Files that change apply at once, and files that hang keep their last value.
+
+`hanging` replaces files by named pipes, which block every `open`.
+"""
 
 import asyncio
 import errno

@@ -1,4 +1,7 @@
-"""Every kind of connection of the sync and async clients over TLS."""
+"""Every kind of connection of the sync and async clients over TLS.
+
+The fixture `site` has servers with and without TLS, of raftkv or of etcd, and the certificates for them.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Every command that connects to servers, run once over TLS."""
+"""Every command that connects to servers, run once over TLS.
+
+A drill (`raftkv drill`) injects faults into a running cluster. The flight record is a node's own list of elections and
+failures. The fixture `site` has servers with and without TLS, of raftkv or of etcd, and the certificates for them.
+"""
 
 from __future__ import annotations
 

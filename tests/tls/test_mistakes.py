@@ -1,5 +1,7 @@
 """Every mistake with certificates is reported with its reason: at once if the client can detect it, otherwise within
 the deadline.
+
+The fixture `site` has servers with and without TLS, of raftkv or of etcd, and the certificates for them.
 """
 
 from __future__ import annotations

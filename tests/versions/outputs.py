@@ -1,4 +1,4 @@
-"""What scripts and dashboards read from a version: exit codes, the fields of JSON, and metrics with their labels.
+"""The outputs that scripts and dashboards read: exit codes, the fields of JSON, and metrics with their labels.
 
 Most fields and labels appear only if there is something to show, so `outputs_of` uses a real cluster for a while.
 """

@@ -1,4 +1,7 @@
-"""A cluster with mutual TLS, users and a tie-breaker changes from `--initial-cluster-state new` to `auto`."""
+"""A cluster with mutual TLS, users and a tie-breaker changes from `--initial-cluster-state new` to `auto`.
+
+The doctor is the health check `raftkv doctor`. docs/glossary.md explains *tie-breaker*.
+"""
 
 import shutil
 import subprocess

@@ -1,4 +1,7 @@
-"""The current version restores and continues the archive that the backup of a release has written."""
+"""The current version restores and continues the archive that the backup of a release has written.
+
+docs/glossary.md explains *timeline*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Release 0.13 has stored empty passwords. Nobody logs in with them, and `root` can get another one."""
+"""Release 0.13 has stored empty passwords. Nobody logs in with them, and `root` can get another one.
+
+A *side* is a server with the tokens of its users.
+"""
 
 from base64 import b64encode
 

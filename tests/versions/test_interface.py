@@ -1,4 +1,7 @@
-"""Programs, command lines, scripts and dashboards that fit the last release fit this version, too."""
+"""Programs, command lines, scripts and dashboards that fit the last release fit this version, too.
+
+The doctor is the health check `raftkv doctor`. docs/glossary.md explains *timeline*.
+"""
 
 from __future__ import annotations
 

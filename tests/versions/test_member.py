@@ -1,4 +1,7 @@
-"""The directory of `raftkv.member` is used by a release and by the current version in turn."""
+"""The directory of `raftkv.member` is used by a release and by the current version in turn.
+
+`raftkv.member` runs a cluster member inside an application.
+"""
 
 from __future__ import annotations
 

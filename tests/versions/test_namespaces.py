@@ -1,4 +1,7 @@
-"""A client in a namespace works with the clients and nodes of releases, which have none."""
+"""A client in a namespace works with the clients and nodes of releases, which have none.
+
+docs/glossary.md explains *namespace*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Processes of an application work together while some of them run another release."""
+"""Processes of an application work together while some of them run another release.
+
+The *wrapper* is `raftkv lock --service`, and its *guard* is the child process that runs the service.
+"""
 
 import shutil
 import subprocess

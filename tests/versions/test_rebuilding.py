@@ -1,4 +1,7 @@
-"""Members of two versions rebuild an emptied member, and forward changes of the members to each other."""
+"""Members of two versions rebuild an emptied member, and forward changes of the members to each other.
+
+To *rebuild* is to add it again as a new member, which copies the data from the others.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""An upgrade is not taken for a restore, and today's client follows a restore by the last release."""
+"""An upgrade is not taken for a restore, and today's client follows a restore by the last release.
+
+A *jump* is the revision bump after a restore. Each endpoint is a TCP relay, and `reroute` changes the servers behind
+the relays.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Spares replace voters in a cluster that a release has created."""
+"""Spares replace voters in a cluster that a release has created.
+
+docs/glossary.md explains *spare*.
+"""
 
 from __future__ import annotations
 

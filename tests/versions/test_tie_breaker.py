@@ -1,4 +1,7 @@
-"""A pair with a tie-breaker in a directory, whose record both versions read and write."""
+"""A pair with a tie-breaker in a directory, whose record both versions read and write.
+
+docs/glossary.md explains *tie-breaker*.
+"""
 
 from __future__ import annotations
 

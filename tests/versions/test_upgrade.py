@@ -1,4 +1,7 @@
-"""A running cluster is upgraded from a release to the current version and back, without an effect on its clients."""
+"""A running cluster is upgraded from a release to the current version and back, without an effect on its clients.
+
+The *cluster version* is the level of features that all members support.
+"""
 
 from __future__ import annotations
 

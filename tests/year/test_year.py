@@ -1,4 +1,7 @@
-"""The short form of `make year`."""
+"""The short form of `make year`.
+
+It runs a year's worth of an application's work, and compares rate, memory and disk at its beginning and its end.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What etcdctl and aetcd do if a server ends a call that etcd leaves open. Either way, nothing may be repeated or lost
+"""etcdctl and aetcd when a server ends a call that etcd leaves open. Either way, nothing may be repeated or lost
 in silence.
 """
 

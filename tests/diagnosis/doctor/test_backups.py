@@ -1,3 +1,8 @@
+"""The findings of `raftkv doctor` about continuous backups and their archives.
+
+`healthy` builds the reports of a healthy cluster.
+"""
+
 from __future__ import annotations
 
 import pytest

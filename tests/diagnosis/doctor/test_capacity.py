@@ -1,4 +1,7 @@
-"""The doctor's advice on memory limits and quotas."""
+"""The doctor's advice on memory limits and quotas.
+
+The doctor is the health check `raftkv doctor`. `healthy` builds the reports of a healthy cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""`raftkv doctor` finds nothing in a healthy cluster, and exactly one problem if there is one."""
+"""`raftkv doctor` finds nothing in a healthy cluster, and exactly one problem if there is one.
+
+A drill (`raftkv drill`) injects faults into a running cluster. `healthy` builds the reports of a healthy cluster, and
+`without` those with one dead member.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""What the doctor says about broken links, refused writes of the record, and zones that are down."""
+"""The findings of `raftkv doctor` about broken links, a tie-breaker that refuses writes, and zones that are down.
+
+The tie-breaker is a *record* outside the cluster that lets half of the voters continue. A *hiccup* is a short break of
+a link. `healthy` builds the reports of a healthy cluster, and `without` those with one dead member.
+"""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""`raftkv doctor` and the page name the member for which writes are slowed down."""
+"""`raftkv doctor` and the page name the member for which writes are slowed down.
+
+The page is the web interface that every node serves at `/`. `healthy` builds the reports of a healthy cluster.
+"""
 
 from __future__ import annotations
 

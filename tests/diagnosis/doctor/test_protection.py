@@ -1,4 +1,7 @@
-"""`raftkv doctor` names open ports, members that ask less, empty passwords, and ending certificates of clients."""
+"""`raftkv doctor` names open ports, members that ask less, empty passwords, and ending certificates of clients.
+
+docs/glossary.md explains *secret*. `healthy` builds the reports of a healthy cluster.
+"""
 
 import pytest
 

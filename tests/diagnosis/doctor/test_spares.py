@@ -1,4 +1,7 @@
-"""What `raftkv doctor` says about spares, and about lost members that they replace."""
+"""The findings of `raftkv doctor` about spares, which are learners that replace lost voters by themselves.
+
+`healthy` builds the reports of a healthy cluster, and `without` those with one dead member.
+"""
 
 from __future__ import annotations
 

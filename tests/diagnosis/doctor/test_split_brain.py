@@ -1,3 +1,8 @@
+"""The findings of `raftkv doctor` about nodes that serve different data under one cluster ID.
+
+`raftkv.lineage` defines *lineage* and *mark*. `healthy` builds the reports of a healthy cluster.
+"""
+
 from __future__ import annotations
 
 from raftkv.diagnosis.doctor.summary import examine

@@ -1,4 +1,7 @@
-"""`raftkv doctor` names a member that continues without its name servers, files or log."""
+"""`raftkv doctor` names a member that continues without its name servers, files or log.
+
+`healthy` builds the reports of a healthy cluster.
+"""
 
 import pytest
 

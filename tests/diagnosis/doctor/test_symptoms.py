@@ -1,4 +1,8 @@
-"""The doctor and `raftkv top` name a sick member, and the cause."""
+"""The doctor and `raftkv top` name a sick member, and the cause.
+
+The doctor is the health check `raftkv doctor`. A drill (`raftkv drill`) injects faults into a running cluster.
+`healthy` builds the reports of a healthy cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""The tie-breaker in the reports of `raftkv doctor`."""
+"""The tie-breaker in the reports of `raftkv doctor`.
+
+It is a *record* outside the cluster that lets half of the voters continue, which is called a takeover. A *pair* is a
+cluster of two. A drill (`raftkv drill`) injects faults into a running cluster. `healthy` builds the reports of a
+healthy cluster, and `without` those with one dead member.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""The doctor's view of zones."""
+"""The doctor's view of zones.
+
+A vote is *held back* if the leader does not promote a learner because of its zone. The doctor is the health check
+`raftkv doctor`. docs/glossary.md explains *tie-breaker*. `healthy` builds the reports of a healthy cluster, and
+`without` those with one dead member.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Finding the causes of failovers in the nodes' records, from real runs and written by hand."""
+"""Finding the causes of failovers in the nodes' records, from real runs and written by hand.
+
+A node's *flight record* lists its elections and failures, and `raftkv why` explains failovers from them.
+docs/glossary.md explains *tie-breaker*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Merging the records of several nodes into one timeline, whatever their clocks say."""
+"""Merging the records of several nodes into one timeline, whatever their clocks say.
+
+A node's *flight record* lists its elections and failures.
+"""
 
 from __future__ import annotations
 

@@ -1,3 +1,8 @@
+"""The budget of `raftkv bench`: how many bytes a run may write without filling the store or displacing its data.
+
+Evictable keys are those that a full store may delete. `raftkv.lab.bench.allowance` defines *ceiling*.
+"""
+
 from dataclasses import replace
 
 import pytest

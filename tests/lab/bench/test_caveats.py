@@ -1,3 +1,5 @@
+"""The warnings of `raftkv bench` about misleading results, such as a load generator that was itself the limit."""
+
 from dataclasses import replace
 
 import pytest

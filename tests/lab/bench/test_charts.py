@@ -1,4 +1,4 @@
-"""The charts of the reports, in a real browser."""
+"""The charts in the reports of `raftkv bench`, in a real browser."""
 
 from __future__ import annotations
 

@@ -1,3 +1,8 @@
+"""The load generator of `raftkv bench`, whose callers run at full speed or at a fixed rate, in virtual time.
+
+`raftkv.lab.bench.generator` defines *lane*.
+"""
+
 import asyncio
 import selectors
 from types import SimpleNamespace

@@ -1,3 +1,5 @@
+"""The versions of the servers in the summary of `raftkv bench`."""
+
 from raftkv.lab.bench.summary import versions_text
 
 

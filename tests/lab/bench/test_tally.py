@@ -1,3 +1,5 @@
+"""A tally counts the calls of `raftkv bench` and their latencies. A timeline has one for each period of a run."""
+
 import pickle
 import statistics
 from random import Random

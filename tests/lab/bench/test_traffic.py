@@ -1,4 +1,4 @@
-"""The calls of the workloads, at a store in memory that can give wrong answers."""
+"""The calls of the workloads of `raftkv bench`, at a store in memory that can give wrong answers."""
 
 from collections import Counter
 from contextlib import suppress

@@ -1,4 +1,7 @@
-"""LocalCluster with real server processes."""
+"""LocalCluster with real server processes.
+
+docs/glossary.md explains *tie-breaker*.
+"""
 
 from __future__ import annotations
 

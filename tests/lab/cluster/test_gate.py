@@ -1,4 +1,7 @@
-"""The proxy recognizes nodes by their processes: two nodes connect to one port, and only one of them is cut off."""
+"""The proxy recognizes nodes by their processes: two nodes connect to one port, and only one of them is cut off.
+
+The proxy carries the links of a local test cluster. A *gate* is its port for the connections to one node.
+"""
 
 from __future__ import annotations
 

@@ -1,3 +1,5 @@
+"""The rules with which the proxy of a local test cluster cuts links between nodes."""
+
 from __future__ import annotations
 
 import pytest

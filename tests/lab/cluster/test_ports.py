@@ -1,3 +1,5 @@
+"""Reserving free TCP ports for local test clusters."""
+
 from __future__ import annotations
 
 import socket

@@ -1,4 +1,4 @@
-"""The demo with real processes but without a terminal."""
+"""`raftkv demo`, which kills the leader of a local cluster under load, with real processes but without a terminal."""
 
 from __future__ import annotations
 

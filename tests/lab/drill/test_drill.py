@@ -1,4 +1,8 @@
-"""Drills of real nodes: their results, and that they leave no fault behind. Outage times are not tested."""
+"""Drills of real nodes: their results, and that they leave no fault behind. Outage times are not tested.
+
+A drill (`raftkv drill`) injects faults into a running cluster, one in each round. docs/glossary.md explains
+*tie-breaker*.
+"""
 
 from __future__ import annotations
 

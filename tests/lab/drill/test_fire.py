@@ -1,4 +1,4 @@
-"""The second act of the demo."""
+"""The second part ("act") of `raftkv demo`, which destroys all nodes and brings the store back from its backup."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Drills of the leader and of zones keep separate results."""
+"""Drills of the leader and of zones keep separate results.
+
+The doctor is the health check `raftkv doctor`. A drill (`raftkv drill`) injects faults into a running cluster, one in
+each round. `healthy` builds the reports of a healthy cluster.
+"""
 
 import json
 

@@ -1,4 +1,7 @@
-"""The lease and the watch of a drill, on a real node."""
+"""The lease and the watch of a drill, on a real node.
+
+A drill (`raftkv drill`) injects faults into a running cluster.
+"""
 
 import time
 

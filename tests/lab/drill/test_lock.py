@@ -1,4 +1,7 @@
-"""The lock that allows one drill at a time, without leases and without trusting clocks."""
+"""The lock that allows one drill at a time, without leases and without trusting clocks.
+
+A drill (`raftkv drill`) injects faults into a running cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Drills that are refused: with one clear line, and without any change to the cluster."""
+"""Drills that are refused: with one clear line, and without any change to the cluster.
+
+A drill (`raftkv drill`) injects faults into a running cluster, one in each round.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The drill report needs no other file, and shows all results."""
+"""The drill report needs no other file, and shows all results.
+
+A drill (`raftkv drill`) injects faults into a running cluster, one in each round.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""When the next drill is due, and a cluster with scheduled drills whose nodes record the last successful failover."""
+"""When the next drill is due, and a cluster with scheduled drills whose nodes record the last successful failover.
+
+A drill (`raftkv drill`) injects faults into a running cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A drill of a cluster with authentication needs sufficient permissions."""
+"""A drill of a cluster with authentication needs sufficient permissions.
+
+A drill (`raftkv drill`) injects faults into a running cluster.
+"""
 
 from __future__ import annotations
 

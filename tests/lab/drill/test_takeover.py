@@ -1,4 +1,8 @@
-"""A round passes only if the others served during the fault."""
+"""A round of a drill passes only if the other members served during the fault, which is called a takeover.
+
+A drill (`raftkv drill`) injects one fault in each round, through a *breaker*. A *pair* is a cluster of two.
+docs/glossary.md explains *tie-breaker*.
+"""
 
 import asyncio
 from contextlib import ExitStack

@@ -1,4 +1,7 @@
-"""When a cluster counts as healthy."""
+"""The checks by which a drill finds its cluster healthy enough to begin.
+
+A drill (`raftkv drill`) injects faults into a running cluster. docs/glossary.md explains *spare*.
+"""
 
 from __future__ import annotations
 

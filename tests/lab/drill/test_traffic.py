@@ -1,3 +1,5 @@
+"""The write load of `raftkv demo`, which reads every acknowledged write back."""
+
 from __future__ import annotations
 
 import time

@@ -1,4 +1,8 @@
-"""A drill of each zone of the production installation, beside an application that must lose nothing."""
+"""A drill of each zone of the production installation, beside an application that must lose nothing.
+
+A drill (`raftkv drill`) injects faults into a running cluster, one in each round. `production` runs three members with
+TLS and users, called a *site*.
+"""
 
 import asyncio
 import itertools

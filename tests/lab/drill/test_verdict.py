@@ -1,4 +1,7 @@
-"""The rules by which a drill round passes."""
+"""The rules by which a drill round passes.
+
+A drill (`raftkv drill`) injects faults into a running cluster, one in each round.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""When a drill may hit a zone."""
+"""When a drill may hit a zone.
+
+A drill (`raftkv drill`) injects faults into a running cluster. docs/glossary.md explains *tie-breaker*. `healthy`
+builds the reports of a healthy cluster, and `without` those with one dead member.
+"""
 
 from __future__ import annotations
 

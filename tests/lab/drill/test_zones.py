@@ -1,4 +1,8 @@
-"""Drills that hit whole zones of real nodes. Outage times are not tested."""
+"""Drills that hit whole zones of real nodes. Outage times are not tested.
+
+A drill (`raftkv drill`) injects faults into a running cluster, one in each round. docs/glossary.md explains
+*tie-breaker* and *spare*.
+"""
 
 from __future__ import annotations
 

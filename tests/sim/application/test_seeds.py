@@ -1,4 +1,7 @@
-"""Some seeds of tier seven. `make sim TIER=7` runs as many as there is time for."""
+"""Some seeds of tier seven. `make sim TIER=7` runs as many as there is time for.
+
+`tests.sim.application` describes this tier of the simulator (`tests.sim`).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A few hundred seeds of tier one. `make sim` runs as many as there is time for."""
+"""A few hundred seeds of tier one. `make sim` runs as many as there is time for.
+
+`tests.sim.core` describes this tier of the simulator (`tests.sim`).
+"""
 
 from __future__ import annotations
 

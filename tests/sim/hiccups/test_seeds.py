@@ -1,4 +1,8 @@
-"""Some seeds of tier six. `make sim TIER=6` runs as many as there is time for."""
+"""Some seeds of tier six. `make sim TIER=6` runs as many as there is time for.
+
+A *hiccup* is a short pause of a process, a disk or a link. `tests.sim.hiccups` describes this tier of the simulator
+(`tests.sim`).
+"""
 
 from __future__ import annotations
 

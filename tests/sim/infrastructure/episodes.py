@@ -1,4 +1,4 @@
-"""What the infrastructure does to a cluster."""
+"""Episodes: the things that the infrastructure does to a cluster."""
 
 from __future__ import annotations
 

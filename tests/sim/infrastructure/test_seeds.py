@@ -1,4 +1,7 @@
-"""Some seeds of tier three. `make sim TIER=3` runs as many as there is time for."""
+"""Some seeds of tier three. `make sim TIER=3` runs as many as there is time for.
+
+`tests.sim.infrastructure` describes this tier of the simulator (`tests.sim`).
+"""
 
 from __future__ import annotations
 

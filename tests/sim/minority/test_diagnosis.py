@@ -1,4 +1,8 @@
-"""What the page and the doctor claim during a fault, from each place: whole nodes in virtual time."""
+"""The claims of the live web page and of `raftkv doctor` during a fault, from each place, in virtual time.
+
+The flight record is a node's own list of elections and failures. `tests.sim.minority` describes this tier of the
+simulator (`tests.sim`).
+"""
 
 import asyncio
 import json

@@ -1,4 +1,7 @@
-"""The leader confirms reads with its near followers."""
+"""The leader confirms reads with its near followers.
+
+`tests.sim.minority` describes this tier of the simulator (`tests.sim`).
+"""
 
 import asyncio
 

@@ -1,4 +1,8 @@
-"""Where leadership goes, and when it stays: whole nodes in virtual time, beside a client whose writes must not fail."""
+"""The moves of leadership to a better member: whole nodes in virtual time, beside a client whose writes must not fail.
+
+A drill (`raftkv drill`) injects faults into a running cluster. `tests.sim.minority` describes this tier of the
+simulator (`tests.sim`). docs/glossary.md explains *tie-breaker* and *spare*.
+"""
 
 import asyncio
 import itertools

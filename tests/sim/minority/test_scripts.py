@@ -1,4 +1,7 @@
-"""Single faults in virtual time, as clients of the affected member see them."""
+"""Single faults in virtual time, as clients of the affected member see them.
+
+`tests.sim.minority` describes this tier of the simulator (`tests.sim`).
+"""
 
 import asyncio
 from contextlib import closing

@@ -1,4 +1,8 @@
-"""Some seeds of tier four. `make sim TIER=4` runs as many as there is time for."""
+"""Some seeds of tier four. `make sim TIER=4` runs as many as there is time for.
+
+A *blank* member is a new one that does not have the cluster's users yet. `tests.sim.minority` describes this tier of
+the simulator (`tests.sim`). docs/glossary.md explains *spare*.
+"""
 
 from __future__ import annotations
 

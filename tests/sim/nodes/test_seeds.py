@@ -1,4 +1,7 @@
-"""Some seeds of tier two. `make sim TIER=2` runs as many as there is time for."""
+"""Some seeds of tier two. `make sim TIER=2` runs as many as there is time for.
+
+`tests.sim.nodes` describes this tier of the simulator (`tests.sim`).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Some seeds of tier eight, and hours with a bad member. `make sim TIER=8` runs more seeds."""
+"""Some seeds of tier eight, and hours with a bad member. `make sim TIER=8` runs more seeds.
+
+`tests.sim.placement` describes this tier of the simulator (`tests.sim`).
+"""
 
 import random
 

@@ -1,4 +1,4 @@
-"""What a confirmed renewal promises, however early it is answered."""
+"""The promises of a confirmed lease renewal, however early it is answered."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A burst of costly writes at real servers, in virtual time."""
+"""A burst of costly writes at real servers, in virtual time.
+
+`tests.sim.renewals` describes this tier of the simulator (`tests.sim`).
+"""
 
 import asyncio
 from functools import partial

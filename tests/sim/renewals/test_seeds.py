@@ -1,4 +1,8 @@
-"""Some seeds of tier ten. `make sim TIER=10` runs as many as there is time for."""
+"""Some seeds of tier ten. `make sim TIER=10` runs as many as there is time for.
+
+It checks lease renewals on members with a backlog of entries to apply. `tests.sim.renewals` describes this tier of the
+simulator (`tests.sim`). `raftkv.node.requests.measured_costs` defines *shape* and *window*.
+"""
 
 from __future__ import annotations
 

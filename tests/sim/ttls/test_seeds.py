@@ -1,4 +1,7 @@
-"""Some seeds of tier five. `make sim TIER=5` runs as many as there is time for."""
+"""Some seeds of tier five. `make sim TIER=5` runs as many as there is time for.
+
+`tests.sim.ttls` describes this tier of the simulator (`tests.sim`).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Some seeds of tier nine, and voters that come and go. `make sim TIER=9` runs more seeds."""
+"""Some seeds of tier nine, and voters that come and go. `make sim TIER=9` runs more seeds.
+
+The *verdict* says which losses the cluster would survive, and is green if it is healthy. A *hiccup* is a short break
+of a link. `tests.sim.verdict` describes this tier of the simulator (`tests.sim`).
+"""
 
 import random
 
