@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.compat.packages import HOME, FetchError, once, run
+from tests.compat.packages import HOME, FetchError, create_once, run
 from tests.needs import missing
 
 pytestmark = pytest.mark.long
@@ -35,7 +35,7 @@ def make(*words: str) -> None:
 def _newest_python() -> None:
     command = ["micromamba", "create", "-y", "-q", "-p", str(FOLDER / "environment"), "-c", "conda-forge", PYTHON]
     try:
-        once(FOLDER, PYTHON, lambda: run(command, FOLDER))
+        create_once(FOLDER, PYTHON, lambda: run(command, FOLDER))
     except FetchError as error:
         missing(f"no {PYTHON} from conda-forge: {error}")
     make("setup")

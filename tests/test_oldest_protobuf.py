@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.compat.packages import HOME, once, run
+from tests.compat.packages import HOME, create_once, run
 
 pytestmark = pytest.mark.long
 
@@ -31,7 +31,7 @@ def python():
     folder = HOME / "oldest-protobuf"
     packages = folder / "packages"
     command = [sys.executable, "-m", "pip", "install", "-qU", "--target", str(packages), f"protobuf=={OLDEST}"]
-    once(folder, OLDEST, lambda: run(command, folder))
+    create_once(folder, OLDEST, lambda: run(command, folder))
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
 
     def output(*arguments):

@@ -19,7 +19,7 @@ import pytest
 
 import raftkv
 import raftkv.testing
-from tests.compat.packages import HOME, once, run
+from tests.compat.packages import HOME, create_once, run
 from tests.needs import needs
 from tests.support import PROGRAM_S, WAIT_S, free_port, wait_for
 
@@ -146,7 +146,7 @@ def kill(process: subprocess.Popen[bytes]) -> None:
 def shop(tmp_path: Path) -> Iterator[Shop]:
     folder = HOME / "django-example"
     command = [sys.executable, "-m", "pip", "install", "--quiet", "--target", str(folder / "packages"), *PACKAGES]
-    once(folder, PACKAGES, lambda: run(command, folder))
+    create_once(folder, PACKAGES, lambda: run(command, folder))
     with ExitStack() as stack:
         yield Shop(stack, tmp_path, folder / "packages")
 

@@ -48,7 +48,7 @@ def archive(tmp_path: Path) -> Archive:
 
 
 @pytest.fixture
-def own(tmp_path: Path) -> Archive:
+def archive_copy(tmp_path: Path) -> Archive:
     """A copy of the archive `format-1`, with its key in the file `key`."""
     (tmp_path / "key").write_text(KEY.hex())
     archive = Archive(Directory(shutil.copytree(FORMAT_1, tmp_path / "own")), [KEY])

@@ -26,7 +26,7 @@ from raftkv.net.caller import Caller
 from raftkv.pb import paths
 from raftkv.pb.backup_pb2 import Position, Timeline
 from raftkv.storage import DataDir
-from tests.backup.world import backing_up, caller_at, keys_at, put, raftkv, wait_problem, wait_restored
+from tests.backup.world import backing_up, caller_at, put, raftkv, restored_keys, wait_problem, wait_restored
 from tests.support import PROGRAM_S, wait_for
 
 pytestmark = pytest.mark.long
@@ -40,7 +40,7 @@ def test_an_orderly_end_stores_a_first_base_and_the_last_write(
         board.is_ending = True
         assert board.stopping.wait(PROGRAM_S)
 
-    assert keys_at(archive, tmp_path / "state").header.revision == revision
+    assert restored_keys(archive, tmp_path / "state").header.revision == revision
     assert "might be missing" not in caplog.text
 
 

@@ -21,7 +21,7 @@ from raftkv.pb import store_pb2
 from raftkv.state.auth import THE_NODE
 from raftkv.state.machine import StateMachine
 from tests.backup.make_archive import KEY
-from tests.backup.world import EVERYTHING, FORMAT_1, Result, keys_at, raftkv
+from tests.backup.world import EVERYTHING, FORMAT_1, Result, raftkv, restored_keys
 from tests.state.machine.support import apply
 
 pytestmark = pytest.mark.long
@@ -46,7 +46,7 @@ def backup(command: str, archive: Path, *flags: object) -> Result:
     ids=["base", "first put", "within an entry", "deletion", "latest"],
 )
 def test_format_1_restores_to_a_revision(revision: int, keys: list[bytes], tmp_path: Path) -> None:
-    found = keys_at(Archive(Directory(FORMAT_1), [KEY]), tmp_path / "state", Target(revision=revision))
+    found = restored_keys(Archive(Directory(FORMAT_1), [KEY]), tmp_path / "state", Target(revision=revision))
 
     assert ([kv.key for kv in found.kvs], found.header.revision) == (keys, revision or 25)
 
@@ -117,7 +117,7 @@ def test_a_replay_that_differs_from_the_clusters_stamp_is_refused(copy: Path, tm
     archive.write(segment_name(1, span.segment_count), segment, replaces=True)
 
     with pytest.raises(Mismatch, match="but the cluster had 26"):
-        keys_at(archive, tmp_path / "state")
+        restored_keys(archive, tmp_path / "state")
 
 
 def test_status_counts_a_base_beyond_the_log_as_stored(copy: Path) -> None:

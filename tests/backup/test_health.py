@@ -17,7 +17,7 @@ from raftkv.backup.archive import no_progress, part_name, segment_name
 from raftkv.backup.board import Board, Contact
 from raftkv.pb import paths
 from raftkv.pb.backup_pb2 import Status
-from tests.backup.world import at, backing_up, keys_at, put, raftkv, wait_restored
+from tests.backup.world import at, backing_up, put, raftkv, restored_keys, wait_restored
 from tests.support import WAIT_S, wait_for
 
 pytestmark = pytest.mark.long
@@ -34,18 +34,18 @@ def backup(command, archive, tmp_path):
 
 
 @pytest.mark.usefixtures("_size")
-def test_status_finds_that_the_parts_of_the_base_are_gone(own, tmp_path):
+def test_status_finds_that_the_parts_of_the_base_are_gone(archive_copy, tmp_path):
     shutil.rmtree(tmp_path / "own/000001/parts")
 
-    assert "nothing can be restored" in backup("status", own, tmp_path).err
+    assert "nothing can be restored" in backup("status", archive_copy, tmp_path).err
 
 
 @pytest.mark.usefixtures("_size")
-def test_a_missing_segment_ends_what_counts_as_stored(own):
-    before = own.segment(own.timeline(1), 3).stamps[-1].revision
-    own.place.delete(segment_name(1, 4))
+def test_a_missing_segment_ends_what_counts_as_stored(archive_copy):
+    before = archive_copy.segment(archive_copy.timeline(1), 3).stamps[-1].revision
+    archive_copy.place.delete(segment_name(1, 4))
 
-    found = health.examine(own, no_progress)
+    found = health.examine(archive_copy, no_progress)
 
     assert (found.restorable[0].last_revision, found.problems) == (
         before,
@@ -53,24 +53,24 @@ def test_a_missing_segment_ends_what_counts_as_stored(own):
     )
 
 
-def test_verify_fails_without_any_data(own, tmp_path):
+def test_verify_fails_without_any_data(archive_copy, tmp_path):
     shutil.rmtree(tmp_path / "own/000001")
 
-    assert backup("verify", own, tmp_path)[:2] == (1, "the latest timeline has no base yet\n")
+    assert backup("verify", archive_copy, tmp_path)[:2] == (1, "the latest timeline has no base yet\n")
 
 
 @pytest.mark.parametrize("fate", ["altered before the start", "removed later"])
-def test_a_process_withdraws_its_proof_if_the_base_is_broken(own, monkeypatch, fate):
+def test_a_process_withdraws_its_proof_if_the_base_is_broken(archive_copy, monkeypatch, fate):
     monkeypatch.setattr(health, "POLL_INTERVAL_S", 0.0)
-    span = own.span(1)
+    span = archive_copy.span(1)
     contact, restored = Contact(span.timeline.id, "", span.stamp, 0), (span.timeline.id, span.stamp)
     board = Board(span=span, base=span.bases[0], contact=contact, restored=restored)
-    inspector, name = health.Inspector(own, board), part_name(1, span.bases[0], 0)
+    inspector, name = health.Inspector(archive_copy, board), part_name(1, span.bases[0], 0)
     if fate == "removed later":
         inspector.step()
-        own.place.delete(name)
+        archive_copy.place.delete(name)
     else:
-        own.place.put(name, b"rot", replaces=True)
+        archive_copy.place.put(name, b"rot", replaces=True)
 
     inspector.step()
 
@@ -89,7 +89,7 @@ def test_a_process_that_starts_replaces_a_base_that_is_gone(caller, archive, tmp
     with backing_up(archive, caller.endpoints, tmp_path / "work"):
         wait_for(lambda: archive.span(1).base_count > gone)
 
-    assert keys_at(archive, tmp_path / "state").header.revision == revision
+    assert restored_keys(archive, tmp_path / "state").header.revision == revision
 
 
 def test_each_archive_has_its_metrics_until_it_is_forgotten(caller):

@@ -26,7 +26,7 @@ from raftkv.errors import Unavailable
 from raftkv.net.caller import Caller
 from raftkv.pb.backup_pb2 import Position, ReadResponse, Segment, Stamp, Timeline
 from tests.backup.make_archive import KEY
-from tests.backup.world import Result, caller_at, keys_at, raftkv
+from tests.backup.world import Result, caller_at, raftkv, restored_keys
 
 
 @pytest.fixture
@@ -37,10 +37,10 @@ def other(tmp_path: Path) -> Archive:
 
 
 @pytest.fixture
-def work(own: Archive, tmp_path: Path) -> WorkDirectory:
-    """A work directory with a standby of `own`."""
+def work(archive_copy: Archive, tmp_path: Path) -> WorkDirectory:
+    """A work directory with a standby of `archive_copy`."""
     work = WorkDirectory(tmp_path / "work")
-    with restored(own, own.span(1), LATEST, work.path / "next", no_progress) as replay:
+    with restored(archive_copy, archive_copy.span(1), LATEST, work.path / "next", no_progress) as replay:
         note = note_on(replay, 1)
     Standby(work).replace(note)
     return work
@@ -67,9 +67,9 @@ def test_the_process_refuses_an_archive_that_the_standby_is_not_from(
 @pytest.mark.long
 @pytest.mark.parametrize("is_related", [True, False])
 def test_an_expired_timeline_counts_only_in_an_archive_with_the_same_origin(
-    own: Archive, other: Archive, is_related: bool
+    archive_copy: Archive, other: Archive, is_related: bool
 ) -> None:
-    first = own.timeline(1)
+    first = archive_copy.timeline(1)
     other.begin_timeline(first if is_related else Timeline(cluster_id=first.cluster_id, founder=7), 1)
     other.write(expired_name(2, 1), b"")
 
@@ -77,62 +77,65 @@ def test_an_expired_timeline_counts_only_in_an_archive_with_the_same_origin(
 
 
 @pytest.mark.long
-def test_a_late_first_base_that_is_old_causes_no_deletion_that_looks_like_damage(own: Archive) -> None:
-    span = own.span(1)
+def test_a_late_first_base_that_is_old_causes_no_deletion_that_looks_like_damage(archive_copy: Archive) -> None:
+    span = archive_copy.span(1)
     late = copy_of(span.bases[0])
     late.segment = span.segment_count + 2
     late.boot, newer = "host", copy_of(late)
     newer.boot, newer.uptime_s, newer.stamp.end = "host", 2, late.stamp.end + 2
-    retention.store_first(own, Options(keep_s=1))
+    retention.store_first(archive_copy, Options(keep_s=1))
 
-    retention.expire(own, [replace(span, bases=(late, newer))], (0, 0), Options(), no_progress)
+    retention.expire(archive_copy, [replace(span, bases=(late, newer))], (0, 0), Options(), no_progress)
 
-    assert verifying.verify(own, own.spans(), no_progress) == []
+    assert verifying.verify(archive_copy, archive_copy.spans(), no_progress) == []
 
 
 @pytest.mark.long
-def test_a_take_over_with_the_wrong_archive_keeps_the_standby(own: Archive, work: WorkDirectory) -> None:
+def test_a_take_over_with_the_wrong_archive_keeps_the_standby(archive_copy: Archive, work: WorkDirectory) -> None:
     note = work.note()
     note.timeline.id += 1
     work.write_note(note)
 
-    result = taken_over(own, work)
+    result = taken_over(archive_copy, work)
 
     assert (result.code, work.note()) == (1, note)
     assert "--without-archive" in result.err
 
 
 @pytest.mark.long
-def test_a_standby_keeps_its_data_after_the_archive_was_given_to_another_cluster(own, work, tmp_path):
-    note, base = work.note(), own.span(1).bases[0]
-    part, staging = own.content(part_name(1, base, 0)), own.begin_timeline(Timeline(cluster_id=7, founder=7), 1)
+def test_a_standby_keeps_its_data_after_the_archive_was_given_to_another_cluster(archive_copy, work, tmp_path):
+    note, base = work.note(), archive_copy.span(1).bases[0]
+    part, staging = (
+        archive_copy.content(part_name(1, base, 0)),
+        archive_copy.begin_timeline(Timeline(cluster_id=7, founder=7), 1),
+    )
     base.timeline_id, base.segment = staging.id, 1
-    own.write(part_name(2, base, 0), part)
-    own.write(base_name(2, 1), base)
-    keeper = StandbyKeeper(own, work, board := Board(base=base))
+    archive_copy.write(part_name(2, base, 0), part)
+    archive_copy.write(base_name(2, 1), base)
+    keeper = StandbyKeeper(archive_copy, work, board := Board(base=base))
 
     with caller_at([f"unix://{tmp_path}/none"]) as caller, pytest.raises(BackupError, match="cannot read the cluster"):
-        Shipper(own, source.Source(caller), work, board, Options()).open()
+        Shipper(archive_copy, source.Source(caller), work, board, Options()).open()
     keeper.step()
     keeper.close()
 
-    assert "was given to another one" in taken_over(own, work).err
+    assert "was given to another one" in taken_over(archive_copy, work).err
     assert work.note() == note
 
 
 @pytest.mark.long
-def test_a_take_over_does_not_go_back_to_an_earlier_timeline(own: Archive, work: WorkDirectory) -> None:
+def test_a_take_over_does_not_go_back_to_an_earlier_timeline(archive_copy: Archive, work: WorkDirectory) -> None:
     note = work.note()
-    note.timeline.CopyFrom(own.begin_timeline(note.timeline, 1))
+    note.timeline.CopyFrom(archive_copy.begin_timeline(note.timeline, 1))
     work.write_note(note)
 
-    assert "the standby has timeline 2" in taken_over(own, work).err
+    assert "the standby has timeline 2" in taken_over(archive_copy, work).err
     assert work.note() == note
 
 
 @pytest.mark.long
 def test_a_take_over_checks_an_old_standby_and_replaces_it_only_from_the_archive(
-    own: Archive, work: WorkDirectory, monkeypatch: pytest.MonkeyPatch
+    archive_copy: Archive, work: WorkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(take_over, "TRUSTED_S", 0.0)
     data = work.standby / "data.mdb"
@@ -141,22 +144,22 @@ def test_a_take_over_checks_an_old_standby_and_replaces_it_only_from_the_archive
         file.seek(0)
         file.write(start.replace(b"many/07", b"many/0x"))
 
-    assert (taken_over(own, work, "--without-archive").code, data.exists()) == (1, True)
-    assert json.loads(taken_over(own, work).out)["restored_revision"] == 25
+    assert (taken_over(archive_copy, work, "--without-archive").code, data.exists()) == (1, True)
+    assert json.loads(taken_over(archive_copy, work).out)["restored_revision"] == 25
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("fate", ["missing", "damaged", "retired key"])
-def test_a_restore_does_not_need_the_object_of_the_timeline(own: Archive, tmp_path: Path, fate: str) -> None:
-    name, timeline = timeline_name(1), copy_of(own.timeline(1))
-    own.place.delete(name)
+def test_a_restore_does_not_need_the_object_of_the_timeline(archive_copy: Archive, tmp_path: Path, fate: str) -> None:
+    name, timeline = timeline_name(1), copy_of(archive_copy.timeline(1))
+    archive_copy.place.delete(name)
     if fate == "damaged":
-        own.place.put(name, b"rot")
+        archive_copy.place.put(name, b"rot")
     elif fate == "retired key":
-        Archive(own.place, [bytes(32)]).write(name, timeline)
+        Archive(archive_copy.place, [bytes(32)]).write(name, timeline)
 
-    assert keys_at(own, tmp_path / "state").header.revision == 25
-    assert bool(own.span(1).damage) == (fate != "retired key")
+    assert restored_keys(archive_copy, tmp_path / "state").header.revision == 25
+    assert bool(archive_copy.span(1).damage) == (fate != "retired key")
 
 
 @pytest.mark.parametrize(("is_writable", "downloads"), [(True, 1), (False, 0)])

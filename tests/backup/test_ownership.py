@@ -77,25 +77,27 @@ def test_a_take_over_with_wrong_endpoints_learns_from_the_backup_process(caller,
     ids=["staging", "confirmed", "test restore", "restore after a fire"],
 )
 def test_new_timeline_needs_a_confirmation_while_another_cluster_writes(
-    caller, own, tmp_path, monkeypatch, is_restored, is_written, flags, timelines
+    caller, archive_copy, tmp_path, monkeypatch, is_restored, is_written, flags, timelines
 ):
-    span = own.span(1)
-    segment = own.segment(span.timeline, span.segment_count)
+    span = archive_copy.span(1)
+    segment = archive_copy.segment(span.timeline, span.segment_count)
     segment.stamps[-1].begin = time.time()
-    own.write(segment_name(1, span.segment_count), segment, replaces=True)
+    archive_copy.write(segment_name(1, span.segment_count), segment, replaces=True)
     if is_restored:
         span.timeline.founder = Source(caller).present().founder
         span.timeline.cluster_id = 7
-        own.write(timeline_name(1), span.timeline, replaces=True)
+        archive_copy.write(timeline_name(1), span.timeline, replaces=True)
 
     def sleep(_seconds):
         clock.now += 30
         if is_written and clock.now >= 60:
-            own.write(segment_name(1, span.segment_count + 1), segment)
+            archive_copy.write(segment_name(1, span.segment_count + 1), segment)
 
     clock = SimpleNamespace(now=0.0, monotonic=lambda: clock.now, time=lambda: segment.stamps[-1].begin, sleep=sleep)
     monkeypatch.setattr(ownership, "time", clock)
 
-    result = at(caller, "backup", "new-timeline", own, "--key-file", tmp_path / "key", *flags)
+    result = at(caller, "backup", "new-timeline", archive_copy, "--key-file", tmp_path / "key", *flags)
 
-    assert (len(own.spans()), "belongs to another cluster" in result.err) == (timelines, timelines == 1), result
+    assert (len(archive_copy.spans()), "belongs to another cluster" in result.err) == (timelines, timelines == 1), (
+        result
+    )

@@ -19,7 +19,7 @@ from raftkv.backup.archive import Archive, base_name, copy_of, part_name
 from raftkv.backup.errors import BackupError, Unreadable
 from raftkv.errors import ConfigError
 from raftkv.pb.backup_pb2 import Timeline
-from tests.backup.world import keys_at, raftkv
+from tests.backup.world import raftkv, restored_keys
 from tests.server.tie_breakers.conftest import s3  # noqa: F401 - a fixture
 from tests.server.tie_breakers.s3_server import Reply
 
@@ -140,20 +140,20 @@ def test_a_refused_object_counts_as_unreadable_only_if_the_bucket_works(server, 
 
 @pytest.mark.long
 @pytest.mark.parametrize("fate", ["unreadable", "lost key"])
-def test_an_old_base_that_cannot_be_read_is_named_and_stops_no_restore(own, tmp_path, fate):
-    old = own.span(1).bases[0]
+def test_an_old_base_that_cannot_be_read_is_named_and_stops_no_restore(archive_copy, tmp_path, fate):
+    old = archive_copy.span(1).bases[0]
     new = copy_of(old)
     new.number = 2
-    own.write(part_name(1, new, 0), own.content(part_name(1, old, 0)))
-    own.write(base_name(1, 2), new)
+    archive_copy.write(part_name(1, new, 0), archive_copy.content(part_name(1, old, 0)))
+    archive_copy.write(base_name(1, 2), new)
     (tmp_path / "own" / base_name(1, 1)).unlink()
     if fate == "unreadable":
         (tmp_path / "own" / base_name(1, 1)).mkdir()
     else:
-        Archive(own.place, [bytes(32)]).write(base_name(1, 1), old)
+        Archive(archive_copy.place, [bytes(32)]).write(base_name(1, 1), old)
 
-    assert keys_at(own, tmp_path / "state").header.revision == 25
-    assert base_name(1, 1) in raftkv("backup", "verify", own, "--key-file", tmp_path / "key").out
+    assert restored_keys(archive_copy, tmp_path / "state").header.revision == 25
+    assert base_name(1, 1) in raftkv("backup", "verify", archive_copy, "--key-file", tmp_path / "key").out
 
 
 def test_root_gives_its_files_to_the_owner_of_the_archive(tmp_path, monkeypatch):

@@ -144,20 +144,20 @@ def test_an_idle_cluster_replaces_a_stamp_from_the_future(ship):
 
 
 @pytest.mark.long
-def test_a_restore_does_not_claim_the_writes_up_to_a_time_in_the_future(own, tmp_path):
-    span = own.span(1)
-    segment = own.segment(span.timeline, span.segment_count)
+def test_a_restore_does_not_claim_the_writes_up_to_a_time_in_the_future(archive_copy, tmp_path):
+    span = archive_copy.span(1)
+    segment = archive_copy.segment(span.timeline, span.segment_count)
     segment.stamps[-1].begin = time.time() + HOUR
-    own.write(segment_name(1, span.segment_count), segment, replaces=True)
+    archive_copy.write(segment_name(1, span.segment_count), segment, replaces=True)
 
-    with plan_for(own, LATEST, no_progress).restored(tmp_path / "state", no_progress) as replay:
+    with plan_for(archive_copy, LATEST, no_progress).restored(tmp_path / "state", no_progress) as replay:
         assert 0 < replay.complete_at <= span.stamp.begin
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("failure", ["archive", "key file", "revision", "time"])
-def test_a_failed_restore_leaves_no_directory_that_starts_empty(own, tmp_path, failure):
-    archive = tmp_path / "none" if failure == "archive" else own
+def test_a_failed_restore_leaves_no_directory_that_starts_empty(archive_copy, tmp_path, failure):
+    archive = tmp_path / "none" if failure == "archive" else archive_copy
     key = tmp_path / ("none" if failure == "key file" else "key")
     flags = {"revision": ["--revision", 99], "time": ["--time", "soon"]}.get(failure, [])
 
@@ -167,7 +167,7 @@ def test_a_failed_restore_leaves_no_directory_that_starts_empty(own, tmp_path, f
 
 
 @pytest.mark.long
-def test_a_restore_says_that_the_other_members_join(own, tmp_path):
-    result = raftkv("backup", "restore", own, "--key-file", tmp_path / "key", "--data-dir", tmp_path / "new")
+def test_a_restore_says_that_the_other_members_join(archive_copy, tmp_path):
+    result = raftkv("backup", "restore", archive_copy, "--key-file", tmp_path / "key", "--data-dir", tmp_path / "new")
 
     assert "on one host only" in result.out

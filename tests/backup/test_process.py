@@ -26,7 +26,17 @@ from raftkv.net.caller import Caller
 from raftkv.pb import paths
 from raftkv.pb.backup_pb2 import Position, ReadResponse, Timeline
 from raftkv.state.machine.restoring import snapshot_status
-from tests.backup.world import EVERYTHING, at, backing_up, caller_at, keys_at, put, raftkv, wait_problem, wait_restored
+from tests.backup.world import (
+    EVERYTHING,
+    at,
+    backing_up,
+    caller_at,
+    put,
+    raftkv,
+    restored_keys,
+    wait_problem,
+    wait_restored,
+)
 from tests.needs import needs
 from tests.server.tie_breakers.test_minio import minio  # noqa: F401 - a fixture
 from tests.support import wait_for
@@ -66,7 +76,7 @@ def test_a_time_restores_the_writes_before_it_and_none_after_it(
         moment = time.time()
         wait_restored(board, put(caller, "after"))
 
-    assert keys_at(archive, tmp_path / "state", Target(time=moment)).header.revision == revision
+    assert restored_keys(archive, tmp_path / "state", Target(time=moment)).header.revision == revision
 
 
 def test_the_backup_continues_after_a_hang_and_an_unknown_outcome(caller: Caller, tmp_path: Path) -> None:
@@ -82,7 +92,7 @@ def test_the_backup_continues_after_a_hang_and_an_unknown_outcome(caller: Caller
         wait_restored(board, revision)
 
     assert stored_meanwhile < revision
-    assert keys_at(Archive(place), tmp_path / "state").kvs == caller.call(paths.RANGE, EVERYTHING).kvs
+    assert restored_keys(Archive(place), tmp_path / "state").kvs == caller.call(paths.RANGE, EVERYTHING).kvs
     assert len(Archive(place).spans()) == 1
 
 
@@ -94,7 +104,7 @@ def test_two_processes_share_one_timeline(caller: Caller, archive: Archive, tmp_
                 wait_restored(two, put(caller, f"shared/{number}"))
         wait_restored(one, put(caller, "shared/last"))
 
-    assert keys_at(archive, tmp_path / "state").kvs == caller.call(paths.RANGE, EVERYTHING).kvs
+    assert restored_keys(archive, tmp_path / "state").kvs == caller.call(paths.RANGE, EVERYTHING).kvs
     assert (len(archive.spans()), faults_of(archive)) == (1, [])
 
 
@@ -127,10 +137,10 @@ def test_a_gap_in_the_members_log_begins_a_new_timeline(caller: Caller, archive:
         wait_restored(board, after := put(caller, "gap"))
 
     assert "no longer had the entry" in archive.span(2).timeline.reason
-    assert keys_at(archive, tmp_path / "state").header.revision == after
-    assert keys_at(archive, tmp_path / "state", Target(revision=before)).header.revision == before
+    assert restored_keys(archive, tmp_path / "state").header.revision == after
+    assert restored_keys(archive, tmp_path / "state", Target(revision=before)).header.revision == before
     with pytest.raises(BackupError, match="does not contain this state; allowed: timeline 1"):
-        keys_at(archive, tmp_path / "state", Target(revision=before + 2))
+        restored_keys(archive, tmp_path / "state", Target(revision=before + 2))
 
 
 def test_a_gap_during_the_upload_of_the_first_base_neither_discards_it_nor_delays_the_next(
@@ -159,7 +169,7 @@ def test_a_gap_during_the_upload_of_the_first_base_neither_discards_it_nor_delay
         wait_for(lambda: (tmp_path / "archive" / base_name(2, 1)).exists())
 
     now = caller.call(paths.RANGE, EVERYTHING)
-    assert keys_at(archive, tmp_path / "state", timeline=1).kvs == now.kvs
+    assert restored_keys(archive, tmp_path / "state", timeline=1).kvs == now.kvs
     assert archive.span(1).last_revision == now.header.revision
     assert faults_of(archive) == []
 
@@ -175,7 +185,7 @@ def test_new_bases_match_the_replay_and_old_objects_expire(caller: Caller, archi
 
     assert not board.has_mismatch
     assert archive.first_kept() > (1, 1)
-    assert (keys_at(archive, tmp_path / "state").header.revision, faults_of(archive)) == (revision, [])
+    assert (restored_keys(archive, tmp_path / "state").header.revision, faults_of(archive)) == (revision, [])
 
 
 def test_damage_is_reported_and_a_new_base_makes_the_latest_state_restorable(
@@ -191,7 +201,7 @@ def test_damage_is_reported_and_a_new_base_makes_the_latest_state_restorable(
 
         wait_problem(board, f"{name} is missing")
         wait_for(lambda: board.base.number > 1)
-    assert keys_at(archive, tmp_path / "state").header.revision == revision
+    assert restored_keys(archive, tmp_path / "state").header.revision == revision
 
 
 def test_a_cluster_that_was_created_again_becomes_the_latest_backup_only_on_request(
@@ -206,14 +216,14 @@ def test_a_cluster_that_was_created_again_becomes_the_latest_backup_only_on_requ
             cluster.start()
             wait_problem(board, "it was created again")
             wait_problem(board, "run raftkv backup restore")
-            refused = keys_at(archive, tmp_path / "state")
+            refused = restored_keys(archive, tmp_path / "state")
 
             assert at(caller, "backup", "new-timeline", archive, "--yes").code == 0
 
             wait_restored(board)
     assert [kv.key for kv in refused.kvs] == [b"precious"]
-    assert not keys_at(archive, tmp_path / "state").kvs
-    assert keys_at(archive, tmp_path / "state", timeline=1).kvs == refused.kvs
+    assert not restored_keys(archive, tmp_path / "state").kvs
+    assert restored_keys(archive, tmp_path / "state", timeline=1).kvs == refused.kvs
 
 
 def test_a_second_cluster_is_refused_while_the_first_one_continues(
@@ -229,7 +239,7 @@ def test_a_second_cluster_is_refused_while_the_first_one_continues(
             wait_problem(second, "is not backed up, because it has the ID")
             wait_restored(first, put(caller, "first cluster"))
 
-    assert keys_at(archive, tmp_path / "state").kvs == caller.call(paths.RANGE, EVERYTHING).kvs
+    assert restored_keys(archive, tmp_path / "state").kvs == caller.call(paths.RANGE, EVERYTHING).kvs
     assert (len(archive.spans()), faults_of(archive)) == (1, [])
 
 
@@ -264,7 +274,7 @@ def test_an_encrypted_archive_in_minio_is_restored_and_verified(caller: Caller, 
         wait_restored(board)
         wait_restored(board, put(caller, "secret"))
 
-    assert keys_at(archive, tmp_path / "state").kvs == caller.call(paths.RANGE, EVERYTHING).kvs
+    assert restored_keys(archive, tmp_path / "state").kvs == caller.call(paths.RANGE, EVERYTHING).kvs
     assert "is encrypted" in raftkv("backup", "status", archive).err
     archive.place.delete(segment_name(1, 1))
     archive.place.delete(last := segment_name(1, board.span.segment_count))

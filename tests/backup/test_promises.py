@@ -31,7 +31,7 @@ from raftkv.backup.work_directory import WorkDirectory
 from raftkv.pb.backup_pb2 import Base
 from tests.backup.simulation import Clocks, Cluster, Killed, Link, Process
 from tests.backup.world import raftkv
-from tests.state.machine.support import everything
+from tests.state.machine.support import all_key_values
 
 pytestmark = pytest.mark.long
 
@@ -83,7 +83,7 @@ class Promises(RuleBasedStateMachine):
             plan = plan_for(self.archive, target, no_progress, timeline=timeline)
             with plan.restored(self.root / "state", no_progress) as replay:
                 revision = replay.machine.revision
-                assert everything(replay.machine) == everything(self.cluster.machine, revision)
+                assert all_key_values(replay.machine) == all_key_values(self.cluster.machine, revision)
                 assert revision >= self.cluster.revision_at(replay.complete_at - 0.01), "it claims writes that it lacks"
                 return revision
         except BackupError:
@@ -114,7 +114,7 @@ class Promises(RuleBasedStateMachine):
             if standby.note is not None:
                 machine = standby.open().machine
                 assert machine.revision <= self.cluster.machine.revision
-                assert everything(machine) == everything(self.cluster.machine, machine.revision)
+                assert all_key_values(machine) == all_key_values(self.cluster.machine, machine.revision)
 
     def run_a_copy(self, writes, *, has_gap=False):
         """Back up a copy of the cluster to the same archive, with a base of its own."""

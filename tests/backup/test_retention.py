@@ -52,71 +52,72 @@ def kept_after(archive, clock, seconds, *days, is_refused=False):
     ],
     ids=["no flag", "longer", "everything", "shorter at first", "shorter later", "second process", "both shorter"],
 )
-def test_only_an_undisputed_flag_shortens_the_retention(own, clock, seconds, days, expected):
-    retention.store_first(own, Options(keep_s=30 * DAY_S))
+def test_only_an_undisputed_flag_shortens_the_retention(archive_copy, clock, seconds, days, expected):
+    retention.store_first(archive_copy, Options(keep_s=30 * DAY_S))
 
-    assert kept_after(own, clock, seconds, *days) == expected
+    assert kept_after(archive_copy, clock, seconds, *days) == expected
 
 
-def test_a_later_run_of_a_short_program_confirms_its_retention(own, clock):
-    assert kept_after(own, clock, 5, 1) == 0
+def test_a_later_run_of_a_short_program_confirms_its_retention(archive_copy, clock):
+    assert kept_after(archive_copy, clock, 5, 1) == 0
     clock.now += 60
 
-    assert kept_after(own, clock, 5, 1) == 1
+    assert kept_after(archive_copy, clock, 5, 1) == 1
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("again_s", [10, 30, 45, 60, 1000])
-def test_brief_processes_beside_a_service_do_not_shorten_the_retention(own, clock, again_s):
-    retention.store_first(own, Options(keep_s=90 * DAY_S))
-    board = Board(span=own.span(1), contact=Contact(own.timeline(1).id, "", Stamp(), 0))
-    service = retention.RetentionKeeper(own, board, Options())
+def test_brief_processes_beside_a_service_do_not_shorten_the_retention(archive_copy, clock, again_s):
+    retention.store_first(archive_copy, Options(keep_s=90 * DAY_S))
+    board = Board(span=archive_copy.span(1), contact=Contact(archive_copy.timeline(1).id, "", Stamp(), 0))
+    service = retention.RetentionKeeper(archive_copy, board, Options())
 
     for clock.now in range(0, 120, 5):
         service.step()
         if clock.now in (0, again_s):
-            retention.RetentionKeeper(own, board, Options(keep_s=DAY_S)).step()
+            retention.RetentionKeeper(archive_copy, board, Options(keep_s=DAY_S)).step()
 
-    assert retention.in_words(retention.stored_in(own)) == "90d"
+    assert retention.in_words(retention.stored_in(archive_copy)) == "90d"
 
 
 @pytest.mark.long
-def test_a_refused_cluster_does_not_change_the_retention(own, clock):
-    assert kept_after(own, clock, 60, 1, is_refused=True) is None
+def test_a_refused_cluster_does_not_change_the_retention(archive_copy, clock):
+    assert kept_after(archive_copy, clock, 60, 1, is_refused=True) is None
 
 
-def test_the_retention_gets_the_new_key(own, clock):
-    retention.store_first(own, Options())
+def test_the_retention_gets_the_new_key(archive_copy, clock):
+    retention.store_first(archive_copy, Options())
 
-    kept_after(Archive(own.place, [bytes(32), KEY]), clock, 5, None)
+    kept_after(Archive(archive_copy.place, [bytes(32), KEY]), clock, 5, None)
 
-    assert retention.stored_in(Archive(own.place, [bytes(32)])).keep_s == 7 * DAY_S
+    assert retention.stored_in(Archive(archive_copy.place, [bytes(32)])).keep_s == 7 * DAY_S
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("stored_s", "own_s", "first"), [(None, None, 1), (0, None, 1), (DAY_S, 0, 1), (DAY_S, None, 6)]
 )
-def test_only_a_stored_retention_deletes(own, clock, stored_s, own_s, first):
-    base = copy_of(own.span(1).bases[0])
+def test_only_a_stored_retention_deletes(archive_copy, clock, stored_s, own_s, first):
+    base = copy_of(archive_copy.span(1).bases[0])
     for base.number in range(2, 8):
         base.stamp.end, base.boot, base.uptime_s = base.stamp.end + 10 * DAY_S, "host", base.uptime_s + 10 * DAY_S
-        own.write(base_name(1, base.number), base)
+        archive_copy.write(base_name(1, base.number), base)
     if stored_s is not None:
-        retention.store_first(own, Options(keep_s=stored_s))
+        retention.store_first(archive_copy, Options(keep_s=stored_s))
 
-    retention.expire(own, own.spans(), (0, 0), Options(keep_s=own_s), no_progress)
+    retention.expire(archive_copy, archive_copy.spans(), (0, 0), Options(keep_s=own_s), no_progress)
 
-    assert own.span(1).bases[0].number == first
+    assert archive_copy.span(1).bases[0].number == first
 
 
-def test_an_archive_without_a_retention_says_how_to_set_one(own, clock, tmp_path):
-    kept_after(own, clock, 60, None)
+def test_an_archive_without_a_retention_says_how_to_set_one(archive_copy, clock, tmp_path):
+    kept_after(archive_copy, clock, 60, None)
 
     assert (
-        "set one with raftkv backup run --keep" in raftkv("backup", "status", own, "--key-file", tmp_path / "key").out
+        "set one with raftkv backup run --keep"
+        in raftkv("backup", "status", archive_copy, "--key-file", tmp_path / "key").out
     )
-    assert not own.has(RETENTION)
+    assert not archive_copy.has(RETENTION)
 
 
 @pytest.mark.long

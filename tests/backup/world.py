@@ -117,6 +117,6 @@ def wait_problem(board: Board, text: str) -> None:
     wait_for(lambda: any(text in one for one in board.status("").problems), f"the problem {text!r}")
 
 
-def keys_at(archive: Archive, state: Path, target: Target = LATEST, timeline: int = 0) -> rpc_pb2.RangeResponse:
+def restored_keys(archive: Archive, state: Path, target: Target = LATEST, timeline: int = 0) -> rpc_pb2.RangeResponse:
     with plan_for(archive, target, no_progress, timeline=timeline).restored(state, no_progress) as replay:
         return replay.machine.range(EVERYTHING, THE_NODE)

@@ -20,7 +20,7 @@ from raftkv.pb import paths
 from tests.needs import needs
 from tests.rigs.production import production
 
-PATIENT = ("--heartbeat-interval=300", "--election-timeout=3000")
+LONG_TIMEOUT_FLAGS = ("--heartbeat-interval=300", "--election-timeout=3000")
 
 ROOT = Path(__file__).parents[2]
 
@@ -74,7 +74,7 @@ def test_the_mixes_refuse_more_callers_than_they_have_keys_for():
 @needs("go")
 def test_the_go_client_gets_right_answers_in_every_mix_and_notices_missing_keys():
     readers = ("get", "update", "list-5", "random-range", "random-txn")
-    with built_program() as program, production(flags=PATIENT) as site, running_load(program, site) as load:
+    with built_program() as program, production(flags=LONG_TIMEOUT_FLAGS) as site, running_load(program, site) as load:
         right = {mix: load.run_turn(mix, 64, 0.5 if "random" in mix else 0.05, seed=1) for mix in MIXES}
         with site.caller() as caller:
             caller.call(paths.DELETE_RANGE, key=b"shop/", range_end=b"shop0")

@@ -20,7 +20,7 @@ from raftkv.lab.cluster.ports import hold_ports, port_of
 from tests.needs import require
 from tests.server import etcd_process
 
-PATIENCE_S = 60.0
+LONG_TIMEOUT_S = 60.0
 """Timeout of commands. The default of 5 s is too short on a busy host."""
 
 
@@ -48,8 +48,8 @@ class Etcd:
 def etcdctl(*arguments: str, stdin: bytes = b"") -> Outcome:
     """Run the real etcdctl."""
     environment = {k: v for k, v in os.environ.items() if not k.startswith("ETCDCTL_")} | {"ETCDCTL_API": "3"}
-    command = ["etcdctl", f"--command-timeout={PATIENCE_S:g}s", *arguments]
-    done = subprocess.run(command, input=stdin, capture_output=True, env=environment, timeout=2 * PATIENCE_S)
+    command = ["etcdctl", f"--command-timeout={LONG_TIMEOUT_S:g}s", *arguments]
+    done = subprocess.run(command, input=stdin, capture_output=True, env=environment, timeout=2 * LONG_TIMEOUT_S)
     return Outcome(done.returncode, done.stdout, done.stderr)
 
 
@@ -59,7 +59,7 @@ def raftkv(monkeypatch: pytest.MonkeyPatch, capfdbinary: pytest.CaptureFixture[b
     for variable in list(os.environ):
         if variable.startswith(("RAFTKV_", "ETCDCTL_")):
             monkeypatch.delenv(variable)
-    monkeypatch.setenv("ETCDCTL_COMMAND_TIMEOUT", f"{PATIENCE_S:g}s")
+    monkeypatch.setenv("ETCDCTL_COMMAND_TIMEOUT", f"{LONG_TIMEOUT_S:g}s")
 
     def call(*arguments: str, stdin: bytes = b"") -> Outcome:
         monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(stdin)))
@@ -104,7 +104,7 @@ def etcd_pair(tmp_path: Path, needs_etcd: None) -> Iterator[tuple[Etcd, Etcd]]:
 def busy_host(monkeypatch: pytest.MonkeyPatch) -> None:
     """Makes doctor ignore slow disks, which are normal on a busy host, and gives the nodes more time to answer."""
     monkeypatch.setattr("raftkv.diagnosis.doctor.machines.SYNC_SLOW_S", math.inf)
-    monkeypatch.setattr("raftkv.cli.diagnosis.reports.ANSWER_WAIT_S", PATIENCE_S)
+    monkeypatch.setattr("raftkv.cli.diagnosis.reports.ANSWER_WAIT_S", LONG_TIMEOUT_S)
     monkeypatch.setattr(
         "raftkv.cli.diagnosis.reports.DIAL_WAIT_S", 3.0
     )  # Also the time for which refused connections are tried.

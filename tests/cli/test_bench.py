@@ -25,7 +25,7 @@ from raftkv.lab.cluster import SERVE, LocalCluster
 from raftkv.pb import rpc_pb2
 from raftkv.pb.evictable import EVICTABLE_LEASES
 from raftkv.system.process import family_of
-from tests.client.in_namespace import USER, restrict
+from tests.client.in_namespace import USER, add_namespace_user
 from tests.needs import require
 from tests.rigs.delay import listeners, relaying
 from tests.rigs.production import production
@@ -447,7 +447,7 @@ def test_a_user_with_one_prefix_measures_the_production_installation(raftkv, mea
 def test_a_user_with_one_prefix_measures_etcd_and_no_password_is_printed(raftkv):
     password = PASSWORD.format(name=USER)
     with store("etcd") as (_, kv):
-        restrict(kv.endpoints[0])
+        add_namespace_user(kv.endpoints[0])
 
         done = raftkv(*SMALL, at(kv), f"--user={USER}:{password}", "--namespace=shop/", "--yes")
 

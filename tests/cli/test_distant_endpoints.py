@@ -17,7 +17,7 @@ from raftkv.cli.options import Settings
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.secret_certificates import login_pem
 from raftkv.server.tie_breakers import etcd
-from tests.client.bad_network import network_to
+from tests.client.bad_network import relays_to
 from tests.server.process import servers_in
 from tests.shipped_members import create_secret
 from tests.support import WAIT_S
@@ -40,7 +40,7 @@ def cluster(tmp_path_factory):
 
 @pytest.fixture
 def far(cluster):
-    with network_to([cluster[0]] * 9) as network:
+    with relays_to([cluster[0]] * 9) as network:
         network.round_trip_s = 0.3
         yield network
 

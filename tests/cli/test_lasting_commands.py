@@ -18,8 +18,8 @@ from raftkv.cli.past_changes import changes_of_range
 from raftkv.errors import Unreachable
 from raftkv.net import blocking_channel
 from raftkv.pb.rpc_pb2 import WatchCreateRequest
-from tests.client.bad_network import network_to
-from tests.client.test_own_cluster import nowhere, reroute
+from tests.client.bad_network import relays_to
+from tests.client.test_own_cluster import reroute, unused_address
 from tests.server.process import servers_in
 from tests.support import WAIT_S, wait_for
 
@@ -44,7 +44,7 @@ def patient(*endpoints, **flags):
 
 def test_a_watch_leaves_a_hanging_member_and_shows_each_event_once(node, kv):
     start = kv.put("hang", "1").revision
-    with network_to([node]) as first:
+    with relays_to([node]) as first:
         settings = patient(*first.endpoints, node)
         with client_of(settings) as client:
             request = WatchCreateRequest(key=b"hang", start_revision=start)
@@ -61,7 +61,7 @@ def test_a_watch_leaves_a_hanging_member_and_shows_each_event_once(node, kv):
 @pytest.mark.parametrize("flag", ["keepalive_time", "keepalive_timeout"])
 def test_a_watch_stays_with_a_hanging_member_for_as_long_as_a_flag_says(node, kv, flag):
     request = WatchCreateRequest(key=b"stay", start_revision=kv.put("stay", "").revision)
-    with network_to([node]) as first:
+    with relays_to([node]) as first:
         settings = patient(*first.endpoints, node, chosen=frozenset([flag]), **{flag: 2.0})
         with client_of(settings) as client, closing(open_watch(client, settings, request).responses()) as responses:
             began = time.monotonic()
@@ -85,7 +85,7 @@ def test_watches_that_share_a_client_all_have_the_id_0(node, kv):
 
 def test_a_renewal_outlasts_the_command_timeout_only_while_the_lease_is_known_to_last(node, kv):
     lease = kv.lease(600, renew=False).id
-    with network_to([node]) as network, client_of(patient(*network.endpoints, command_timeout=0.01)) as client:
+    with relays_to([node]) as network, client_of(patient(*network.endpoints, command_timeout=0.01)) as client:
         network.new_connections = "refused"
         with pytest.raises(Unreachable):
             renewed(client, lease, 0.0)
@@ -103,13 +103,13 @@ def test_history_continues_at_another_member(node, kv, fault, monkeypatch):
     monkeypatch.setattr(blocking_channel, "PING_AFTER_S", 0.5)
     revisions = [kv.put(fault, bytes(1_000_000)).revision for _ in range(24)]
     with (
-        network_to([node]) as first,
+        relays_to([node]) as first,
         caller_of(patient(*first.endpoints, node, keepalive_time=0.5, keepalive_timeout=2.0)) as caller,
     ):
         changes = changes_of_range(caller, fault.encode(), b"")
         found = [next(changes)]
         if fault == "breaks":
-            reroute(first, nowhere())
+            reroute(first, unused_address())
         first.is_cut = True
         found += changes
 
@@ -128,7 +128,7 @@ def test_the_dial_timeout_ends_the_wait_for_a_server_and_debug_shows_the_attempt
 
 
 def test_a_long_dial_timeout_outlasts_the_command_timeout(node):
-    with network_to([node]) as network, ThreadPoolExecutor(1) as pool:
+    with relays_to([node]) as network, ThreadPoolExecutor(1) as pool:
         network.new_connections = "refused"
         settings = patient(*network.endpoints, command_timeout=0.01)
         with client_of(settings) as client:

@@ -30,7 +30,7 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.access import CertificateFiles
 from tests.cli.conftest import Command, Etcd, etcdctl, running_etcd
 from tests.needs import needs
-from tests.server.process import Serving, servers_in
+from tests.server.process import ServerProcess, servers_in
 from tests.support import free_port, wait_for
 
 WAIT_S = 60.0
@@ -45,7 +45,7 @@ def source(tmp_path_factory: pytest.TempPathFactory, needs_etcd: None) -> Iterat
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Serving]:
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     with servers_in(tmp_path_factory.mktemp("node")) as servers:
         yield servers.start(f"--max-request-bytes={REQUEST_BYTES}").ready()
 
@@ -81,7 +81,7 @@ class Migrating:
 
 
 @contextmanager
-def migrating(source: Etcd, node: Serving, *flags: str) -> Iterator[Migrating]:
+def migrating(source: Etcd, node: ServerProcess, *flags: str) -> Iterator[Migrating]:
     words = ["--endpoints", node.endpoint, "migrate", f"etcd://{source.endpoint}", *flags]
     command = [sys.executable, "-m", "raftkv", *words]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
@@ -100,7 +100,7 @@ def items(kv: library.Client, prefix: str) -> list[tuple[bytes, bytes, int]]:
     return [(item.key, item.value, item.lease) for item in kv.range(prefix=prefix)]
 
 
-def test_migrate_copies_all_keys_and_leases_of_an_etcd_in_use(source: Etcd, node: Serving) -> None:
+def test_migrate_copies_all_keys_and_leases_of_an_etcd_in_use(source: Etcd, node: ServerProcess) -> None:
     with library.connect(source.endpoint) as here, library.connect(node.endpoint) as there, here.lease(600) as lease:
         here.put_many((f"all/{number:04}", "old") for number in range(2000))
         here.put("all/leased", "v", lease=lease)
@@ -118,7 +118,7 @@ def test_migrate_copies_all_keys_and_leases_of_an_etcd_in_use(source: Etcd, node
             assert len(next(changes)) == 300, "a transaction was torn"
 
 
-def test_migrate_names_keys_that_cannot_be_copied(source: Etcd, node: Serving, raftkv: Command) -> None:
+def test_migrate_names_keys_that_cannot_be_copied(source: Etcd, node: ServerProcess, raftkv: Command) -> None:
     with library.connect(source.endpoint) as here, library.connect(node.endpoint) as there:
         here.put("some/large\x1b", "v" * 2 * REQUEST_BYTES)
         for name in ("a", "z"):
@@ -137,7 +137,9 @@ def test_migrate_names_keys_that_cannot_be_copied(source: Etcd, node: Serving, r
         assert [item.key for item in there.range(prefix="some/")] == [b"some/a", b"some/z"]
 
 
-def test_migrate_refuses_a_destination_with_keys_without_replace(source: Etcd, node: Serving, raftkv: Command) -> None:
+def test_migrate_refuses_a_destination_with_keys_without_replace(
+    source: Etcd, node: ServerProcess, raftkv: Command
+) -> None:
     words = ("--endpoints", node.endpoint, "migrate", source.endpoint, "--prefix", "full/", "--once")
     with library.connect(source.endpoint) as here, library.connect(node.endpoint) as there:
         here.put_many({"full/a": "1", "full/c": "3"})
@@ -155,7 +157,7 @@ def test_migrate_refuses_a_destination_with_keys_without_replace(source: Etcd, n
         assert there.get("full/a") == before, "what is the same is not written again"
 
 
-def test_migrate_from_an_empty_source_replaces_nothing(source: Etcd, node: Serving, raftkv: Command) -> None:
+def test_migrate_from_an_empty_source_replaces_nothing(source: Etcd, node: ServerProcess, raftkv: Command) -> None:
     """Otherwise swapping source and destination would delete all data."""
     with library.connect(node.endpoint) as there:
         there.put("only/here", "1")
@@ -169,7 +171,7 @@ def test_migrate_from_an_empty_source_replaces_nothing(source: Etcd, node: Servi
         assert there.get("only/here") is not None
 
 
-def test_migrating_again_updates_the_leases_of_keys(source: Etcd, node: Serving, raftkv: Command) -> None:
+def test_migrating_again_updates_the_leases_of_keys(source: Etcd, node: ServerProcess, raftkv: Command) -> None:
     words = ("--endpoints", node.endpoint, "migrate", source.endpoint, "--prefix", "freed/", "--once", "--replace")
     with (
         library.connect(source.endpoint) as here,
@@ -188,7 +190,7 @@ def test_migrating_again_updates_the_leases_of_keys(source: Etcd, node: Serving,
 
 
 @needs("etcd")
-def test_migrate_works_with_authentication(tmp_path: Path, node: Serving, raftkv: Command) -> None:
+def test_migrate_works_with_authentication(tmp_path: Path, node: ServerProcess, raftkv: Command) -> None:
     with running_etcd(tmp_path) as guarded:
         etcdctl("--endpoints", guarded.endpoint, "put", "secret/k", "v")
         for words in (
@@ -229,7 +231,7 @@ def test_migrate_works_with_authentication(tmp_path: Path, node: Serving, raftkv
 
 
 @pytest.mark.long
-def test_migrate_works_with_tls(node: Serving, raftkv: Command) -> None:
+def test_migrate_works_with_tls(node: ServerProcess, raftkv: Command) -> None:
     with LocalCluster.temporary(nodes=1, proxy=False, tls=True, command=("etcd",)) as guarded:
         guarded.up()
         endpoint, certificates = guarded.endpoint("n1"), guarded.certificates
@@ -249,7 +251,7 @@ def test_migrate_works_with_tls(node: Serving, raftkv: Command) -> None:
 
 
 def test_migrate_fails_if_users_cannot_be_copied(
-    node: Serving, source: Etcd, raftkv: Command, monkeypatch: pytest.MonkeyPatch
+    node: ServerProcess, source: Etcd, raftkv: Command, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail(*_: object) -> None:
         raise Unavailable("the connection broke")
@@ -264,7 +266,7 @@ def test_migrate_fails_if_users_cannot_be_copied(
 
 @needs("etcd")
 def test_migrate_copies_from_an_etcd_with_a_certificate_of_its_own(
-    tmp_path: Path, node: Serving, raftkv: Command
+    tmp_path: Path, node: ServerProcess, raftkv: Command
 ) -> None:
     """Its key is on the curve P-521."""
     client, peer = free_port(), free_port()
@@ -329,7 +331,7 @@ class Forgetful:
         return beginning()
 
 
-async def test_migrate_continues_after_a_compaction_of_the_source(source: Etcd, node: Serving) -> None:
+async def test_migrate_continues_after_a_compaction_of_the_source(source: Etcd, node: ServerProcess) -> None:
     told: list[str] = []
     async with connect(source.endpoint) as here, connect(node.endpoint) as there:
         await here.put_many((f"cut/{number:03}", "v") for number in range(500))
@@ -395,7 +397,7 @@ class Unreliable:
 
 
 @pytest.mark.parametrize("fault", ["memory", "memory, without batches", "overtaking"])
-async def test_steps_keep_their_order_at_an_unreliable_destination(node: Serving, fault: str) -> None:
+async def test_steps_keep_their_order_at_an_unreliable_destination(node: ServerProcess, fault: str) -> None:
     keys = [f"{fault}/{name}".encode() for name in "cba"]
     async with connect(node.endpoint) as there:
         destination: Any = Unreliable(there, fault)

@@ -21,11 +21,11 @@ from raftkv.cli.migrate.run import skip_revisions
 from raftkv.cli.options import Settings
 from raftkv.client.coordination import lease_calls
 from raftkv.errors import Compacted, LeaseLost
-from tests.cli.conftest import PATIENCE_S, Command, running_etcd
+from tests.cli.conftest import LONG_TIMEOUT_S, Command, running_etcd
 from tests.cli.etcdctl.test_check_and_mirror import mirroring
 from tests.cli.test_migrate import migrating
-from tests.client.in_namespace import NAMESPACE, USER, restrict
-from tests.server.process import Serving, servers_in
+from tests.client.in_namespace import NAMESPACE, USER, add_namespace_user
+from tests.server.process import ServerProcess, servers_in
 from tests.state.auth.signing_in import PASSWORD
 from tests.support import wait_for
 
@@ -43,25 +43,25 @@ def source(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
 
 
 @pytest.fixture
-def node(tmp_path: Path) -> Iterator[Serving]:
+def node(tmp_path: Path) -> Iterator[ServerProcess]:
     with servers_in(tmp_path) as servers:
         yield servers.start().ready()
 
 
 @pytest.fixture
 def here(source: Any) -> Iterator[Client]:
-    with connect(source.endpoint, timeout=PATIENCE_S) as client:
+    with connect(source.endpoint, timeout=LONG_TIMEOUT_S) as client:
         yield client
 
 
 @pytest.fixture
-def there(node: Serving) -> Iterator[Client]:
-    with connect(node.endpoint, timeout=PATIENCE_S) as client:
+def there(node: ServerProcess) -> Iterator[Client]:
+    with connect(node.endpoint, timeout=LONG_TIMEOUT_S) as client:
         yield client
 
 
 @pytest.fixture
-def migrate(raftkv: Command, source: Any, node: Serving) -> Any:
+def migrate(raftkv: Command, source: Any, node: ServerProcess) -> Any:
     def migrate(*flags: str) -> None:
         done = raftkv("--endpoints", node.endpoint, "migrate", source.endpoint, "--once", *flags)
         assert done.code == 0, done.err
@@ -71,7 +71,7 @@ def migrate(raftkv: Command, source: Any, node: Serving) -> Any:
 
 def grant(kv: Client, lease: int, ttl: int = 600) -> int:
     """Grant a lease that nobody renews."""
-    kv.sender.runner.perform(lease_calls.grant(lease, ttl), PATIENCE_S)
+    kv.sender.runner.perform(lease_calls.grant(lease, ttl), LONG_TIMEOUT_S)
     return lease
 
 
@@ -100,7 +100,9 @@ def mix(kv: Client, *leases: int) -> None:
     kv.put(f"lock/{leases[0]:x}", "proclaimed", lease=leases[0])
 
 
-def test_the_order_survives_the_copy_and_the_following(source: Any, node: Serving, here: Client, there: Client) -> None:
+def test_the_order_survives_the_copy_and_the_following(
+    source: Any, node: ServerProcess, here: Client, there: Client
+) -> None:
     mix(here, 9, 7, 8)
     with migrating(source, node) as command:
         command.until_it_follows()
@@ -132,7 +134,7 @@ def test_a_resumed_copy_corrects_the_order_of_equal_keys(migrate: Any, here: Cli
 def test_a_resumed_copy_puts_an_expired_holder_first_again(migrate: Any, here: Client, there: Client) -> None:
     mix(here, 9, 7, 8)
     migrate()
-    there.sender.runner.perform(lease_calls.revoke(9), PATIENCE_S)
+    there.sender.runner.perform(lease_calls.revoke(9), LONG_TIMEOUT_S)
 
     migrate("--replace")
 
@@ -157,7 +159,7 @@ def test_tokens_rise_and_a_watch_of_the_source_is_compacted(
         pytest.raises(Compacted),
         cache.watch(prefix="", revision=seen + 1) as watch,
     ):
-        watch.next(timeout=PATIENCE_S)
+        watch.next(timeout=LONG_TIMEOUT_S)
 
 
 def test_a_prefix_moves_without_harm_to_the_other_clients(migrate: Any, here: Client, there: Client) -> None:
@@ -169,7 +171,7 @@ def test_a_prefix_moves_without_harm_to_the_other_clients(migrate: Any, here: Cl
         migrate("--prefix", "lock/")
 
         assert there.txn().when(lock.fence).then(there.op.put("setting", "third")).commit().succeeded
-        assert [event.value for _ in range(3) for event in watch.next(timeout=PATIENCE_S)] == [
+        assert [event.value for _ in range(3) for event in watch.next(timeout=LONG_TIMEOUT_S)] == [
             b"first",
             b"second",
             b"third",
@@ -179,7 +181,7 @@ def test_a_prefix_moves_without_harm_to_the_other_clients(migrate: Any, here: Cl
 
 @pytest.mark.parametrize("source", ["raftkv"], indirect=True)
 def test_the_destination_stays_ahead_of_a_source_that_jumps(
-    source: Any, node: Serving, here: Client, there: Client
+    source: Any, node: ServerProcess, here: Client, there: Client
 ) -> None:
     mix(here, 9, 7)
     with migrating(source, node) as command:
@@ -196,7 +198,7 @@ def test_the_destination_stays_ahead_of_a_source_that_jumps(
 
 @pytest.mark.parametrize("source", ["etcd"], indirect=True)
 def test_a_destination_that_cannot_jump_must_be_ahead_already(
-    raftkv: Command, source: Any, node: Serving, here: Client, there: Client
+    raftkv: Command, source: Any, node: ServerProcess, here: Client, there: Client
 ) -> None:
     """The clusters change their roles here."""
     enter(there, 9, 7)
@@ -213,11 +215,11 @@ def test_a_destination_that_cannot_jump_must_be_ahead_already(
 
 @pytest.mark.parametrize("source", ["raftkv"], indirect=True)
 def test_protected_keys_move_to_a_protected_cluster_as_root(
-    raftkv: Command, source: Any, node: Serving, here: Client
+    raftkv: Command, source: Any, node: ServerProcess, here: Client
 ) -> None:
     here.put(f"{NAMESPACE}secret", "v")
-    restrict(source.endpoint)
-    restrict(node.endpoint)
+    add_namespace_user(source.endpoint)
+    add_namespace_user(node.endpoint)
     user, root = (f"{name}:{PASSWORD.format(name=name)}" for name in (USER, "root"))
     words = ("--endpoints", node.endpoint, "migrate", source.endpoint, "--once", "--from-user", root)
 
@@ -227,12 +229,12 @@ def test_protected_keys_move_to_a_protected_cluster_as_root(
 
 
 def test_an_old_export_repeats_no_job_after_a_migration(
-    raftkv: Command, source: Any, node: Serving, migrate: Any, here: Client, there: Client
+    raftkv: Command, source: Any, node: ServerProcess, migrate: Any, here: Client, there: Client
 ) -> None:
     here.put("other", "1")
     here.queue("mails").put("a")
     exported = raftkv("--endpoints", source.endpoint, "export", "mails/").out
-    here.queue("mails").get(timeout=PATIENCE_S).done()
+    here.queue("mails").get(timeout=LONG_TIMEOUT_S).done()
     migrate()
 
     done = raftkv("--endpoints", node.endpoint, "import", "-", stdin=exported)
@@ -242,11 +244,11 @@ def test_an_old_export_repeats_no_job_after_a_migration(
 
 @pytest.mark.parametrize("is_borrowed", [False, True])
 def test_a_running_holder_keeps_its_lock_and_passes_it_on(
-    tmp_path_factory: pytest.TempPathFactory, raftkv: Command, node: Serving, there: Client, is_borrowed: bool
+    tmp_path_factory: pytest.TempPathFactory, raftkv: Command, node: ServerProcess, there: Client, is_borrowed: bool
 ) -> None:
     with servers_in(tmp_path_factory.mktemp("source")) as servers:
         source = servers.start().ready()
-        with connect([source.endpoint, node.endpoint], prefer_leader=False, timeout=PATIENCE_S) as kv:
+        with connect([source.endpoint, node.endpoint], prefer_leader=False, timeout=LONG_TIMEOUT_S) as kv:
             lock = kv.lock("lock", lease=kv.lease(600)) if is_borrowed else kv.lock("lock", ttl=600)
             lock.acquire()
             token = lock.fencing_token
@@ -263,19 +265,19 @@ def test_a_running_holder_keeps_its_lock_and_passes_it_on(
 
 @pytest.mark.parametrize("ending", ["block", "done", "fail", "give up", "postpone"])
 def test_a_job_that_runs_during_the_move_returns_to_the_queue_when_it_ends(
-    tmp_path_factory: pytest.TempPathFactory, raftkv: Command, node: Serving, there: Client, ending: str
+    tmp_path_factory: pytest.TempPathFactory, raftkv: Command, node: ServerProcess, there: Client, ending: str
 ) -> None:
     with servers_in(tmp_path_factory.mktemp("source")) as servers:
         source = servers.start().ready()
-        with connect([source.endpoint, node.endpoint], prefer_leader=False, timeout=PATIENCE_S) as kv:
+        with connect([source.endpoint, node.endpoint], prefer_leader=False, timeout=LONG_TIMEOUT_S) as kv:
             queue = kv.queue("mails", ttl=600)
             queue.put("a")
-            job = queue.get(timeout=PATIENCE_S)
+            job = queue.get(timeout=LONG_TIMEOUT_S)
             assert raftkv("--endpoints", node.endpoint, "migrate", source.endpoint, "--once").code == 0
 
             source.process.kill()
             if ending == "done":
-                assert job.lost.wait(PATIENCE_S)
+                assert job.lost.wait(LONG_TIMEOUT_S)
                 kv.put("later", "")
                 assert [one.state for one in there.queue("mails").jobs()] == ["running"]
                 with pytest.raises(LeaseLost):
@@ -288,10 +290,10 @@ def test_a_job_that_runs_during_the_move_returns_to_the_queue_when_it_ends(
             else:
                 job.fail("refused", retry=ending == "fail")
 
-            assert there.queue("mails").get(timeout=PATIENCE_S).id == job.id
+            assert there.queue("mails").get(timeout=LONG_TIMEOUT_S).id == job.id
 
 
-def test_short_leases_and_idle_sessions_arrive(source: Any, node: Serving, here: Client, there: Client) -> None:
+def test_short_leases_and_idle_sessions_arrive(source: Any, node: ServerProcess, here: Client, there: Client) -> None:
     idle = grant(here, 5)
     with here.lease(4) as renewed, migrating(source, node) as command:
         here.put("renewed", "v", lease=renewed)
@@ -305,14 +307,16 @@ def test_short_leases_and_idle_sessions_arrive(source: Any, node: Serving, here:
         assert (code, list(there.range()), idle in there.leases()) == (0, [first], True), command.lines
 
 
-def test_a_lease_that_the_destination_loses_comes_back(source: Any, node: Serving, here: Client, there: Client) -> None:
+def test_a_lease_that_the_destination_loses_comes_back(
+    source: Any, node: ServerProcess, here: Client, there: Client
+) -> None:
     with here.lease(4) as holder:
         here.put("lock/holder", "", lease=holder)
         enter(here, 1)
         with migrating(source, node) as command:
             command.until_it_follows()
 
-            there.sender.runner.perform(lease_calls.revoke(int(holder)), PATIENCE_S)
+            there.sender.runner.perform(lease_calls.revoke(int(holder)), LONG_TIMEOUT_S)
 
             wait_for(lambda: order(there) == order(here))
 
@@ -324,11 +328,11 @@ def test_jobs_keep_their_attempts_and_notes(migrate: Any, here: Client, there: C
     queue = here.queue("mails")
     queue.put("a")
     for _ in range(2):
-        queue.get(timeout=PATIENCE_S).fail("refused", pause=0.001)
+        queue.get(timeout=LONG_TIMEOUT_S).fail("refused", pause=0.001)
     migrate()
     assert jobs(there) == jobs(here)
 
-    with queue.get(timeout=PATIENCE_S):
+    with queue.get(timeout=LONG_TIMEOUT_S):
         migrate("--replace")
 
         assert (jobs(there), order(there)) == (jobs(here), order(here))
@@ -338,12 +342,12 @@ def test_jobs_keep_their_attempts_and_notes(migrate: Any, here: Client, there: C
 
 
 def test_a_key_on_a_lease_that_a_force_has_ended_is_migrated_and_exported(
-    raftkv: Command, tmp_path_factory: pytest.TempPathFactory, node: Serving, there: Client
+    raftkv: Command, tmp_path_factory: pytest.TempPathFactory, node: ServerProcess, there: Client
 ) -> None:
     directory = tmp_path_factory.mktemp("source")
     with servers_in(directory) as servers:
         source = servers.start(data_dir=directory / "data").ready()
-        with connect(source.endpoint, timeout=PATIENCE_S) as here:
+        with connect(source.endpoint, timeout=LONG_TIMEOUT_S) as here:
             here.put("key", "v", lease=grant(here, 7))
         source.stop()
         source = servers.start("--force-new-cluster", data_dir=directory / "data").ready()
@@ -356,7 +360,7 @@ def test_a_key_on_a_lease_that_a_force_has_ended_is_migrated_and_exported(
 
 
 def test_a_mirror_keeps_the_order_of_locks_also_after_a_restart(
-    source: Any, node: Serving, here: Client, there: Client
+    source: Any, node: ServerProcess, here: Client, there: Client
 ) -> None:
     def waiters(kv: Client) -> list[tuple[bytes, int]]:
         return [
@@ -376,7 +380,7 @@ def test_a_mirror_keeps_the_order_of_locks_also_after_a_restart(
 
 
 def test_a_mirrored_session_lives_until_the_source_dies(
-    tmp_path_factory: pytest.TempPathFactory, node: Serving, there: Client
+    tmp_path_factory: pytest.TempPathFactory, node: ServerProcess, there: Client
 ) -> None:
     with servers_in(tmp_path_factory.mktemp("source")) as servers:
         source: Any = servers.start().ready()
@@ -405,12 +409,12 @@ def test_a_mirror_within_one_cluster_keeps_no_lease_alive(source: Any, here: Cli
 
 
 def test_a_mirror_copies_a_lease_again_that_the_destination_has_lost(
-    source: Any, node: Serving, here: Client, there: Client
+    source: Any, node: ServerProcess, here: Client, there: Client
 ) -> None:
     with here.lease(4) as lease, mirroring(source, node.endpoint):
         here.put("session", "v", lease=lease)
         wait_for(lambda: there.exists("session"))
 
-        there.sender.runner.perform(lease_calls.revoke(int(lease)), PATIENCE_S)
+        there.sender.runner.perform(lease_calls.revoke(int(lease)), LONG_TIMEOUT_S)
 
         wait_for(lambda: order(there) == order(here))

@@ -17,7 +17,7 @@ from raftkv.cli.exits import Exit
 from raftkv.cli.namespaces import NAMESPACE_COMMANDS
 from raftkv.client.coordination.signatures import this_process
 from raftkv.client.scheduling.periods import RunState
-from tests.client.in_namespace import USER, restrict
+from tests.client.in_namespace import USER, add_namespace_user
 from tests.docs.cli import all_commands
 from tests.server.process import servers_in
 from tests.state.auth.signing_in import PASSWORD
@@ -191,7 +191,7 @@ def test_the_user_of_a_namespace_and_root_list_its_queues_schedules_and_locks(ra
 
     with servers_in(tmp_path) as servers:
         endpoint = servers.start().ready().endpoint
-        restrict(endpoint)
+        add_namespace_user(endpoint)
         login = {"user": USER, "password": PASSWORD.format(name=USER), "timeout": WAIT_S}
         with connect(endpoint, namespace="shop/", **login) as kv, kv.every("1h", clean_up), kv.leading("master"):
             kv.queue("mails").put("hello")

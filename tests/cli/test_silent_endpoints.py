@@ -18,7 +18,7 @@ from raftkv.cli.clients import caller_of
 from raftkv.cli.options import Settings
 from raftkv.errors import DeadlineExceeded, Unavailable
 from raftkv.pb import paths
-from tests.cli.test_rpc import GET, PUT, connection, fine, refusing, serving
+from tests.cli.test_rpc import GET, PUT, connection, refusing, respond_normally, serving
 from tests.server.process import servers_in
 
 pytestmark = pytest.mark.long
@@ -103,7 +103,7 @@ def test_backup_forget_fails_if_no_member_answers(raftkv, dead_endpoint):
 
 def test_callers_of_one_command_stay_with_an_endpoint_until_it_fails():
     stopping = refusing(grpc.StatusCode.UNAVAILABLE, "etcdserver: no leader", "not-applied")
-    with serving(stopping) as first, serving(fine) as second:
+    with serving(stopping) as first, serving(respond_normally) as second:
         settings = Settings(endpoints=(first.endpoint, second.endpoint), dial_timeout=30)
 
         def calls_after_a_put():
@@ -112,13 +112,17 @@ def test_callers_of_one_command_stay_with_an_endpoint_until_it_fails():
             return len(first.calls), len(second.calls)
 
         assert [calls_after_a_put(), calls_after_a_put()] == [(1, 1), (1, 2)]
-        first.behave, second.behave = fine, stopping
+        first.behave, second.behave = respond_normally, stopping
         assert [calls_after_a_put(), calls_after_a_put()] == [(2, 3), (3, 3)]
 
 
 def test_only_the_next_write_goes_elsewhere_after_an_unknown_outcome():
     vague = refusing(grpc.StatusCode.UNAVAILABLE, "etcdserver: request timed out")
-    with serving(vague) as first, serving(fine) as second, connection(first.endpoint, second.endpoint) as caller:
+    with (
+        serving(vague) as first,
+        serving(respond_normally) as second,
+        connection(first.endpoint, second.endpoint) as caller,
+    ):
         with pytest.raises(Unavailable, match="may have been applied"):
             caller.call(paths.PUT, PUT)
         caller.call(paths.PUT, PUT)
@@ -128,14 +132,14 @@ def test_only_the_next_write_goes_elsewhere_after_an_unknown_outcome():
 
 @pytest.mark.parametrize("silent_count", [0, 1, 2])
 def test_a_write_passes_the_silent_members_of_a_balancer_and_is_sent_once(raftkv, silent_count):
-    with serving(fine) as member, balancer(*[SILENT] * silent_count, member.endpoint) as (address, dials):
+    with serving(respond_normally) as member, balancer(*[SILENT] * silent_count, member.endpoint) as (address, dials):
         done = raftkv("--endpoints", address, "--dial-timeout", "4s", "put", "key", "value")
 
     assert (done.code, member.calls, len(dials)) == (0, [paths.PUT], silent_count + 1)
 
 
 def test_a_slow_server_still_gets_the_whole_dial_timeout(raftkv):
-    with serving(fine) as member, balancer(member.endpoint, SILENT, SILENT, delay_s=2.2) as (address, _):
+    with serving(respond_normally) as member, balancer(member.endpoint, SILENT, SILENT, delay_s=2.2) as (address, _):
         assert raftkv("--endpoints", address, "--dial-timeout", "4s", "put", "key", "value").code == 0
 
 

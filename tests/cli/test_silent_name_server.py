@@ -18,7 +18,7 @@ from raftkv.cli.options import Settings
 from raftkv.net.caller import Caller, Timeouts
 from raftkv.net.lookup import FIRST_ANSWER_S, answers, name_of
 from raftkv.pb import paths
-from tests.cli.test_rpc import fine, refusing, serving
+from tests.cli.test_rpc import refusing, respond_normally, serving
 from tests.nemesis.surroundings import named_endpoints, named_site
 from tests.rigs.resolver import with_resolver
 from tests.support import wait_for
@@ -87,7 +87,7 @@ def test_a_command_waits_for_no_name_that_it_can_do_without(resolver):
 @with_resolver()
 def test_a_caller_fails_over_to_an_unused_name_without_name_servers(resolver):
     resolver.records.update({"a.test": "127.0.0.1", "b.test": "127.0.0.1"})
-    with serving(fine) as first, serving(fine) as second:
+    with serving(respond_normally) as first, serving(respond_normally) as second:
         endpoints = [first.endpoint.replace("127.0.0.1", "a.test"), second.endpoint.replace("127.0.0.1", "b.test")]
         with Caller(endpoints, Timeouts(call_s=30, dial_s=30)) as caller:
             caller.call(paths.RANGE)

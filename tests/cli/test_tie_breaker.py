@@ -19,7 +19,7 @@ from tests.cli.conftest import Command
 from tests.diagnosis.doctor.reports import cluster_of
 from tests.diagnosis.doctor.test_tie_breaker import ADDRESS
 from tests.diagnosis.doctor.test_tie_breaker import pair as reports_of_pair
-from tests.server.process import Serving, servers_in
+from tests.server.process import ServerProcess, servers_in
 from tests.support import wait_for
 
 
@@ -54,7 +54,7 @@ def test_a_record_that_another_voter_cannot_read_does_not_replace_the_present_on
 ) -> None:
     """The same path is another directory on each node."""
     with ExitStack() as stack:
-        nodes: list[Serving] = []
+        nodes: list[ServerProcess] = []
         for name, flags in (("n1", ("--voters", "2")), ("n2", ("--join",))):
             (tmp_path / name / "ties").mkdir(parents=True)
             servers = stack.enter_context(servers_in(tmp_path / name))

@@ -105,7 +105,7 @@ class Network:
 
 
 @contextmanager
-def network_to(servers):
+def relays_to(servers):
     """Yield a `Network`, which runs on its own thread."""
     network, started = Network(servers), Future()
     thread = threading.Thread(target=lambda: asyncio.run(network.run(started)))

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, closing, suppress
 
 
 @asynccontextmanager
-async def one_address(choose):
+async def load_balancer(choose):
     """Yield the address of a load balancer that leads each connection to `choose()`."""
     tasks = []
 

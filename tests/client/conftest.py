@@ -19,7 +19,7 @@ from raftkv.net.endpoints import parse_endpoints
 from raftkv.pb import store_pb2
 from raftkv.version import CLUSTER_VERSION
 from tests.client.fakes import GRPC_OPTIONS, FakeStore
-from tests.client.in_namespace import enter_namespace, restrict, runs_in_namespace
+from tests.client.in_namespace import add_namespace_user, enter_namespace, runs_in_namespace
 from tests.needs import needs
 from tests.server.etcd_process import etcd_in
 from tests.server.process import servers_in
@@ -75,7 +75,7 @@ def open_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 @pytest.fixture(scope="package")
 def restricted_etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     with etcd_for_users(tmp_path_factory.mktemp("etcd")) as endpoint:
-        restrict(endpoint)
+        add_namespace_user(endpoint)
         yield f"http://{endpoint}"
 
 
@@ -84,7 +84,7 @@ def restricted_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     with servers_in(tmp_path_factory.mktemp("node")) as servers:
         endpoint = servers.start().ready().endpoint
         wait_for_cluster_version([endpoint], CLUSTER_VERSION)
-        restrict(endpoint)
+        add_namespace_user(endpoint)
         yield endpoint
 
 
@@ -137,7 +137,7 @@ def patient_leaving(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def patient_single_endpoint(monkeypatch: pytest.MonkeyPatch) -> None:
+def long_stall_for_single_endpoint(monkeypatch: pytest.MonkeyPatch) -> None:
     """Tests hold calls at a fake store and count them. On a busy host, a client would take that for silence."""
     monkeypatch.setattr(
         "raftkv.client.transport.pool.Silence", lambda stall_s, count: Silence(stall_s if count > 1 else WAIT_S, count)
@@ -145,7 +145,7 @@ def patient_single_endpoint(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest_asyncio.fixture(loop_scope="function")
-async def new_store(patient_single_endpoint: None) -> AsyncIterator[Callable[..., Awaitable[FakeStore]]]:
+async def new_store(long_stall_for_single_endpoint: None) -> AsyncIterator[Callable[..., Awaitable[FakeStore]]]:
     """Creates fake stores that end with the test."""
     stores: list[FakeStore] = []
     ports = ExitStack()

@@ -103,7 +103,7 @@ class FakeStore:
         watching: number of watches; each is accepted and gets no events.
         watch_streams: number of their streams.
         expired_tokens: logins with which no watch can be created any more; the first one is `token 1`.
-        gate: while it is cleared, calls wait after their arrival and before they are applied.
+        may_proceed: while it is cleared, calls wait after their arrival and before they are applied.
         on_batch: called with request and an `ArrivedBatch` before anything is applied; may wait, answer, refuse the
             batch, or end the stream.
         on_open: called with request and context before a session is opened; may abort, or wait.
@@ -130,8 +130,8 @@ class FakeStore:
         self.login_s = 0.0
         self.expired_tokens: set[str] = set()
         self.in_flight_max = 0
-        self.gate = asyncio.Event()
-        self.gate.set()
+        self.may_proceed = asyncio.Event()
+        self.may_proceed.set()
         self.on_batch: Hook | None = None
         self.on_open: Hook | None = None
         self.on_command: Callable[[store_pb2.Command], store_pb2.Answer | None] | None = None
@@ -204,7 +204,7 @@ class FakeStore:
         self._in_flight += 1
         self.in_flight_max = max(self.in_flight_max, self._in_flight)
         try:
-            await self.gate.wait()
+            await self.may_proceed.wait()
             response = None if self.on_batch is None else await self.on_batch(request, arrived)
             if arrived.is_settled:
                 return
@@ -256,22 +256,22 @@ class FakeStore:
 
     async def _put(self, request: rpc_pb2.PutRequest, context: Any) -> rpc_pb2.PutResponse:
         self.unary += 1
-        await self.gate.wait()
+        await self.may_proceed.wait()
         return self._apply_put(request)
 
     async def _range(self, request: rpc_pb2.RangeRequest, context: Any) -> rpc_pb2.RangeResponse:
         self.unary += 1
-        await self.gate.wait()
+        await self.may_proceed.wait()
         return self._read(request)
 
     async def _status(self, request: rpc_pb2.StatusRequest, context: Any) -> rpc_pb2.StatusResponse:
         self.unary += 1
-        await self.gate.wait()
+        await self.may_proceed.wait()
         return rpc_pb2.StatusResponse(header=self._header(), version="fake")
 
     async def _move_leader(self, request: rpc_pb2.MoveLeaderRequest, context: Any) -> rpc_pb2.MoveLeaderResponse:
         self.unary += 1
-        await self.gate.wait()
+        await self.may_proceed.wait()
         return rpc_pb2.MoveLeaderResponse(header=self._header())
 
     async def _watch(self, requests: AsyncIterator[bytes], context: Any) -> AsyncIterator[bytes]:
@@ -297,7 +297,7 @@ class FakeStore:
                         self.watching -= 1
                     case _:
                         response.watch_id = -1
-                await self.gate.wait()
+                await self.may_proceed.wait()
                 yield response.SerializeToString()
         finally:
             self.watch_streams -= 1
@@ -338,7 +338,7 @@ class FakeQueue:
     Attributes:
         keys: create revision by key.
         arrived, answered: number of calls that have started, and ended.
-        gate: while it is cleared, calls wait after their arrival and before they are carried out.
+        may_proceed: while it is cleared, calls wait after their arrival and before they are carried out.
         refusals: exceptions that are raised instead of a response, by kind of call.
     """
 
@@ -350,8 +350,8 @@ class FakeQueue:
         self.history = SeenHistory()
         self.keys: dict[bytes, int] = {}
         self.arrived = self.answered = 0
-        self.gate = asyncio.Event()
-        self.gate.set()
+        self.may_proceed = asyncio.Event()
+        self.may_proceed.set()
         self.refusals: dict[str, RequestError] = {}
         self.engine_provider = AsyncEngineProvider(lambda: self)  # type: ignore[arg-type, return-value]
         self._revision = 1
@@ -366,7 +366,7 @@ class FakeQueue:
     async def perform(self, operation: Operation[Any], timeout: float) -> Any:
         """As in an engine."""
         self.arrived += 1
-        await self.gate.wait()
+        await self.may_proceed.wait()
         self.answered += 1
         if operation.kind.name in self.refusals:
             raise self.refusals[operation.kind.name]

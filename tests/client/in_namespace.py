@@ -14,7 +14,7 @@ import pytest
 
 from raftkv.client.transport.login import Login
 from raftkv.net.namespace import Namespace
-from tests.state.auth.signing_in import BOTH, PASSWORD, Side
+from tests.state.auth.signing_in import PASSWORD, READ_WRITE, ServerWithUsers
 
 NAMESPACE = "shop/"
 USER = "shop"
@@ -43,18 +43,18 @@ def runs_in_namespace(metafunc: pytest.Metafunc) -> bool:
     return bool(is_of_behaviour) and not names & OUTSIDERS and not FOR_ROOT.search(inspect.getsource(metafunc.function))
 
 
-def restrict(endpoint: str) -> None:
+def add_namespace_user(endpoint: str) -> None:
     """Enable authentication, with a user who has only the namespace."""
-    with closing(Side(endpoint)) as side:
-        side.add_role(USER, (b"shop/", b"shop0", BOTH))
+    with closing(ServerWithUsers(endpoint)) as side:
+        side.add_role(USER, (b"shop/", b"shop0", READ_WRITE))
         side.add_user(USER, USER)
-        side.switch_on()
+        side.enable_auth()
         side.sign_in(USER)
     _logins[endpoint] = Login(USER, PASSWORD.format(name=USER), side.tokens[USER])
 
 
 def enter_namespace(monkeypatch: pytest.MonkeyPatch, endpoint: str) -> None:
-    """Give all new clients the namespace, and the login of a server that `restrict` has prepared."""
+    """Give all new clients the namespace, and the login of a server that `add_namespace_user` has prepared."""
     login = _logins[endpoint.removeprefix("http://")]
     monkeypatch.setattr("raftkv.client.connecting.namespace_of", lambda _: Namespace(NAMESPACE.encode()))
     monkeypatch.setattr("raftkv.client.connecting.login_of", lambda *_, **__: login)

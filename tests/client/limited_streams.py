@@ -46,7 +46,7 @@ class _Streams:
 
 
 @asynccontextmanager
-async def limited(address: str, limit: int) -> AsyncIterator[LimitedStreams]:
+async def proxy_with_stream_limit(address: str, limit: int) -> AsyncIterator[LimitedStreams]:
     """Forward to the server at `address`, with this limit of streams in its settings."""
     seen = LimitedStreams(limit)
     serving: set[asyncio.Task[None]] = set()

@@ -21,7 +21,7 @@ from raftkv.client.values import KeyValue
 from raftkv.client.watches.following import FollowedState
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchEvent
 from tests.client.fakes import FakeStore
-from tests.client.test_failover import too_late_with
+from tests.client.test_failover import repeat_until_timeout_with
 from tests.support import free_port
 
 WAIT_S = 30.0
@@ -260,7 +260,7 @@ def test_follow_returns_only_differences_after_it_had_to_read_again() -> None:
 @pytest.mark.long
 async def test_a_server_that_is_down_is_reported_with_the_reason() -> None:
     with raftkv.connect(f"127.0.0.1:{free_port()}", timeout=0.5) as kv:
-        error = await too_late_with("connection refused", lambda: asyncio.to_thread(kv.get, "k"))
+        error = await repeat_until_timeout_with("connection refused", lambda: asyncio.to_thread(kv.get, "k"))
 
     for kind in (raftkv.Unavailable, raftkv.DeadlineExceeded, TimeoutError):
         assert isinstance(error, kind)

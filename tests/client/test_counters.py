@@ -36,7 +36,7 @@ async def test_an_increment_with_a_short_timeout_fails_in_time_with_an_unknown_o
     """Callers with a longer timeout continue."""
     async with raftkv.aio.connect(store.address) as kv:
         await connected(kv, store)
-        store.gate.clear()
+        store.may_proceed.clear()
         patient = asyncio.create_task(kv.increment("n", timeout=WAIT_S))
         together = asyncio.create_task(kv.increment("n", timeout=0.1))
         await eventually(lambda: bool(store.batches))
@@ -48,7 +48,7 @@ async def test_an_increment_with_a_short_timeout_fails_in_time_with_an_unknown_o
             await later
         assert (of_together.value.outcome, of_later.value.outcome) == (Outcome.UNKNOWN, Outcome.NOT_APPLIED)
 
-        store.gate.set()
+        store.may_proceed.set()
         assert await patient == 1
 
 
@@ -65,7 +65,7 @@ async def test_simultaneous_increments_fail_with_the_same_error(monkeypatch: pyt
 async def test_an_increment_with_a_long_timeout_outlives_shorter_ones(store: FakeStore) -> None:
     async with raftkv.aio.connect(store.address) as kv:
         await connected(kv, store)
-        store.gate.clear()
+        store.may_proceed.clear()
         first = asyncio.create_task(kv.increment("n", timeout=0.1))
         await eventually(lambda: bool(store.batches))
         patient = asyncio.create_task(kv.increment("n", timeout=WAIT_S))
@@ -73,12 +73,12 @@ async def test_an_increment_with_a_long_timeout_outlives_shorter_ones(store: Fak
             await first
         await asyncio.wait([patient], timeout=0.3)
 
-        store.gate.set()
+        store.may_proceed.set()
         assert await patient == 1
 
 
 async def test_closing_the_client_ends_increments_with_their_outcome(store: FakeStore) -> None:
-    store.gate.clear()
+    store.may_proceed.clear()
     kv = raftkv.aio.connect(store.address)
     sent = asyncio.create_task(kv.increment("n", timeout=WAIT_S))
     await eventually(lambda: bool(store.batches))
@@ -116,7 +116,7 @@ assert len(ended) == 1
 
 @pytest.mark.long
 async def test_closing_the_client_ends_the_increment_of_a_thread(store: FakeStore) -> None:
-    store.gate.clear()
+    store.may_proceed.clear()
     command = [sys.executable, "-c", CLOSING, store.address]
     process = await asyncio.create_subprocess_exec(
         *command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT

@@ -41,7 +41,7 @@ from raftkv.pb import store_pb2
 from tests.certificate_files import Authority
 from tests.client.fakes import FakeStore
 from tests.server.process import servers_in
-from tests.state.auth.signing_in import BOTH, PASSWORD
+from tests.state.auth.signing_in import PASSWORD, READ_WRITE
 from tests.state.auth.test_certificates import with_certificate
 from tests.support import WAIT_S, eventually, wait_for
 
@@ -129,7 +129,7 @@ async def test_an_expired_session_of_direct_writes_is_replaced(store: FakeStore,
 
 
 async def test_an_unanswered_direct_write_has_an_unknown_outcome(store: FakeStore, client: raftkv.Client) -> None:
-    store.gate.clear()
+    store.may_proceed.clear()
 
     with pytest.raises(raftkv.DeadlineExceeded, match="no answer from") as caught:
         await asyncio.to_thread(client.put, "k", "v", timeout=0.05)
@@ -139,10 +139,10 @@ async def test_an_unanswered_direct_write_has_an_unknown_outcome(store: FakeStor
 
 async def test_a_slow_response_counts_although_the_call_was_repeated(store: FakeStore, client: raftkv.Client) -> None:
     client.sender.runner.current_engine().idle_connection.silence.stall_s = 0.05
-    (first := store.gate).clear()
+    (first := store.may_proceed).clear()
     putting = asyncio.create_task(asyncio.to_thread(client.put, "k", "v"))
     await eventually(lambda: bool(store.batches))
-    store.gate = asyncio.Event()
+    store.may_proceed = asyncio.Event()
     await eventually(lambda: len(store.batches) > 1)
 
     first.set()
@@ -152,7 +152,7 @@ async def test_a_slow_response_counts_although_the_call_was_repeated(store: Fake
 
 
 async def test_closing_the_client_ends_a_direct_write(store: FakeStore, client: raftkv.Client) -> None:
-    store.gate.clear()
+    store.may_proceed.clear()
     putting = asyncio.create_task(asyncio.to_thread(client.put, "k", "v"))
     await eventually(lambda: bool(store.batches))
 
@@ -256,11 +256,11 @@ def test_direct_calls_work_with_tls_and_log_in_again(tmp_path: Path, monkeypatch
                 threading.Event().wait(2)
                 warm(kv)
 
-            root.add_role("r", (b"w", b"x", BOTH))
+            root.add_role("r", (b"w", b"x", READ_WRITE))
             root.add_user("u", "r")
             numbers, login = itertools.count(1), kv.sender.access.login
             kv.put("wide", bytes(300_000))
-            for end_login in (root.switch_on, change_password, stay_idle):
+            for end_login in (root.enable_auth, change_password, stay_idle):
                 warm(kv)
                 token = login.token
                 for _ in range(10):  # Each use renews a token, so its expiry cannot be polled.

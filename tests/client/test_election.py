@@ -11,7 +11,7 @@ import pytest
 
 import raftkv
 from tests.client.test_lease import TTL_S, revoke, wait_for_count
-from tests.client.test_lock import etcdctl, in_vain
+from tests.client.test_lock import etcdctl, wait_until_timeout
 from tests.needs import needs
 from tests.support import wait_for
 
@@ -60,7 +60,7 @@ def test_the_next_candidate_wins_when_the_leader_resigns(kv: raftkv.Client, name
         wait_for(lambda: kv.count(prefix=f"{name}/") == 2, "it does not stand")
         assert tokens == []
         with pytest.raises(raftkv.DeadlineExceeded, match="not elected"):
-            in_vain(lambda wait_s: kv.election(name).campaign("third", timeout=wait_s))
+            wait_until_timeout(lambda wait_s: kv.election(name).campaign("third", timeout=wait_s))
         assert kv.count(prefix=f"{name}/") == 2
     candidate.join(WAIT_S)
 
@@ -128,7 +128,7 @@ def test_elections_work_together_with_etcdctl(kv: raftkv.Client, endpoint: str, 
             assert leader is not None
             assert leader.text == "theirs"
             with pytest.raises(raftkv.DeadlineExceeded):
-                in_vain(lambda wait_s: ours.campaign("ours", timeout=wait_s))
+                wait_until_timeout(lambda wait_s: ours.campaign("ours", timeout=wait_s))
             theirs.send_signal(signal.SIGINT)
             ours.campaign("ours", timeout=WAIT_S)
 

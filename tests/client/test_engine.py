@@ -38,14 +38,14 @@ async def test_simultaneous_operations_are_sent_in_few_batches(store: FakeStore)
 async def test_operations_queued_during_a_request_are_sent_as_one_batch(store: FakeStore) -> None:
     async with raftkv.aio.connect(store.address) as kv:
         await kv.put("warm", "up")
-        store.gate.clear()
+        store.may_proceed.clear()
         first = [asyncio.create_task(kv.put("first", "v"))]
         await eventually(lambda: len(store.batches) == 2)
         for _ in range(3):
             first.append(asyncio.create_task(kv.put("more", "v")))
             await eventually(lambda: sum(store.batches) == len(first) + 1)
         rest = [asyncio.create_task(kv.put(f"k{i}", "v")) for i in range(50)]
-        store.gate.set()
+        store.may_proceed.set()
         await asyncio.gather(*first, *rest)
 
     assert store.batches == [1, 1, 1, 1, 1, 50]
@@ -112,12 +112,12 @@ async def test_operations_of_several_threads_share_batches(store: FakeStore, mon
         with ThreadPoolExecutor(20) as threads:
             list(threads.map(lambda i: kv.put(f"k{i}", "v", timeout=WAIT_S), range(20)))
 
-    store.gate.clear()
+    store.may_proceed.clear()
     with raftkv.connect(store.address) as kv:
         monkeypatch.setattr(Engine, "submit", submit_and_tell)
         work = asyncio.create_task(asyncio.to_thread(callers, kv))
         await eventually(lambda: len(store.batches) == 1 and len(submitted) == 20)
-        store.gate.set()
+        store.may_proceed.set()
         await work
 
     assert sum(store.batches) == 20
@@ -177,11 +177,11 @@ async def test_a_server_without_batches_gets_plain_calls(new_store: NewStore) ->
 @pytest.mark.long
 async def test_operations_wait_when_the_queue_is_full(store: FakeStore) -> None:
     limits = Limits(queue_operations_max=10, operations_max=5)
-    store.gate.clear()
+    store.may_proceed.clear()
     async with raftkv.aio.connect(store.address, limits=limits) as kv:
         calls = [asyncio.create_task(kv.put(f"k{i}", "v")) for i in range(100)]
         await eventually(lambda: len(store.batches) == 1)
-        store.gate.set()
+        store.may_proceed.set()
         await asyncio.gather(*calls)
 
     assert sorted(store.applied) == sorted(b"k%d" % i for i in range(100))
@@ -194,7 +194,7 @@ async def test_an_operation_that_times_out_in_a_full_queue_is_not_applied(store:
     async with raftkv.aio.connect(store.address, limits=limits) as kv:
         await kv.put("warm", "up")
         store.batches.clear()
-        store.gate.clear()
+        store.may_proceed.clear()
         calls = [asyncio.create_task(kv.put(f"k{i}", "v", timeout=0.3)) for i in range(10)]
         results = await asyncio.gather(*calls, return_exceptions=True)
 
@@ -210,14 +210,14 @@ async def test_an_operation_that_times_out_in_a_full_queue_is_not_applied(store:
 
 @pytest.mark.long
 async def test_a_cancelled_operation_in_the_queue_is_never_sent(store: FakeStore) -> None:
-    store.gate.clear()
+    store.may_proceed.clear()
     async with raftkv.aio.connect(store.address) as kv:
         first = asyncio.create_task(kv.put("first", "v"))
         await eventually(lambda: len(store.batches) == 1)
         second, third = asyncio.create_task(kv.put("second", "v")), asyncio.create_task(kv.put("third", "v"))
         await asyncio.wait([second], timeout=0)
         second.cancel()
-        store.gate.set()
+        store.may_proceed.set()
         await asyncio.gather(first, third)
 
     assert store.applied == [b"first", b"third"]

@@ -32,7 +32,7 @@ LONG_ATTEMPTS = Limits(connect_timeout_s=2 * WAIT_S)
 """Connection attempts that last longer than any timeout in these tests."""
 
 
-async def too_late_with(text: str, call: Callable[[], Awaitable[object]]) -> raftkv.DeadlineExceeded:
+async def repeat_until_timeout_with(text: str, call: Callable[[], Awaitable[object]]) -> raftkv.DeadlineExceeded:
     """Repeat a call until it times out with this text. A timeout can also happen during an attempt, with another
     text.
     """
@@ -99,7 +99,7 @@ async def test_a_read_is_retried_elsewhere_when_its_connection_breaks(store: Fak
 
 async def test_a_write_at_a_server_that_stops_has_an_unknown_outcome(new_store: NewStore) -> None:
     first, second = await new_store(), await new_store()
-    first.gate.clear()
+    first.may_proceed.clear()
     async with raftkv.aio.connect([first.address, second.address]) as kv:
         write, read = asyncio.create_task(kv.put("k", "v")), asyncio.create_task(kv.get("k"))
         await eventually(lambda: first.batches == [2])
@@ -188,7 +188,7 @@ async def test_a_cluster_without_a_leader_is_not_reported_as_unreachable(store: 
     async with raftkv.aio.connect(store.address) as kv:
         await kv.get("k")
         store.on_command = lambda command: failure(14, "etcdserver: no leader", not_applied=True)
-        error = await too_late_with("no server could execute it", lambda: kv.put("k", "v", timeout=0.5))
+        error = await repeat_until_timeout_with("no server could execute it", lambda: kv.put("k", "v", timeout=0.5))
 
     assert "etcdserver: no leader" in error.message
     assert type(error) is raftkv.Unserved
@@ -242,7 +242,7 @@ async def test_operations_wait_for_the_only_endpoint_to_return(new_store: NewSto
 @pytest.mark.long
 async def test_reads_and_new_operations_leave_a_silent_endpoint(new_store: NewStore) -> None:
     silent, other = await new_store(), await new_store()
-    silent.gate.clear()
+    silent.may_proceed.clear()
     limits = Limits(stall_s=0.1)
     async with raftkv.aio.connect([silent.address, other.address], limits=limits) as kv:
         write, read = asyncio.create_task(kv.put("k", "v")), asyncio.create_task(kv.get("k"))
@@ -253,7 +253,7 @@ async def test_reads_and_new_operations_leave_a_silent_endpoint(new_store: NewSt
         assert (other.batches, other.applied) == ([1, 1], [b"newcomer"])
         assert not write.done()
 
-        silent.gate.set()
+        silent.may_proceed.set()
         assert (await write).revision == 2
     assert silent.applied == [b"k"]
 
@@ -288,7 +288,7 @@ async def test_a_client_with_a_busy_event_loop_leaves_a_silent_server(
 
     async with raftkv.aio.connect([silent.address, other.address], timeout=WAIT_S, limits=Limits(stall_s=0.1)) as kv:
         await kv.get("warm")
-        silent.gate.clear()
+        silent.may_proceed.clear()
         hogging = asyncio.create_task(hog())
         await kv.get("k")
         hogging.cancel()
@@ -300,7 +300,7 @@ async def test_a_client_with_a_busy_event_loop_leaves_a_silent_server(
 async def test_a_write_that_times_out_after_it_was_sent_is_unknown(store: FakeStore) -> None:
     async with raftkv.aio.connect(store.address) as kv:
         await kv.put("warm", "up")
-        store.gate.clear()
+        store.may_proceed.clear()
         start = time.monotonic()
         async with asyncio.timeout(WAIT_S):
             with pytest.raises(raftkv.DeadlineExceeded) as write:
@@ -317,7 +317,7 @@ async def test_a_write_that_times_out_after_it_was_sent_is_unknown(store: FakeSt
 async def test_a_slow_read_is_retried_elsewhere_with_growing_delays(new_store: NewStore) -> None:
     stores = [await new_store() for _ in range(3)]
     for store in stores:
-        store.gate.clear()
+        store.may_proceed.clear()
     async with raftkv.aio.connect([store.address for store in stores], limits=Limits(stall_s=0.05)) as kv:
         began = time.monotonic()
         reading = asyncio.create_task(anext(kv.range(prefix="", descending=True)))
@@ -332,20 +332,20 @@ async def test_a_slow_read_is_retried_elsewhere_with_growing_delays(new_store: N
 async def test_operations_of_one_batch_keep_their_own_deadlines(store: FakeStore) -> None:
     async with raftkv.aio.connect(store.address) as kv:
         await kv.put("warm", "up")
-        store.gate.clear()
+        store.may_proceed.clear()
         short, long = (asyncio.create_task(kv.put("k", "v", timeout=t)) for t in (0.1, WAIT_S))
         with pytest.raises(raftkv.DeadlineExceeded) as caught:
             await short
         assert caught.value.outcome is Outcome.UNKNOWN
         await eventually(lambda: store.batches == [1, 2])
 
-        store.gate.set()
+        store.may_proceed.set()
         assert (await long).revision == 4
 
 
 @pytest.mark.long
 async def test_a_write_that_times_out_in_the_queue_is_not_applied(store: FakeStore) -> None:
-    store.gate.clear()
+    store.may_proceed.clear()
     async with raftkv.aio.connect(store.address) as kv:
         first = asyncio.create_task(kv.put("first", "v"))
         await eventually(lambda: store.batches == [1])
@@ -353,7 +353,7 @@ async def test_a_write_that_times_out_in_the_queue_is_not_applied(store: FakeSto
             await kv.put("second", "v", timeout=0.1)
         assert caught.value.outcome is Outcome.NOT_APPLIED
 
-        store.gate.set()
+        store.may_proceed.set()
         await first
     assert store.applied == [b"first"]
 
@@ -365,14 +365,14 @@ async def test_a_timeout_does_not_name_the_error_of_another_call(store: FakeStor
         with pytest.raises(raftkv.InvalidArgument):
             await kv.put("", "v")
         store.on_command = None
-        store.gate.clear()
+        store.may_proceed.clear()
         first = asyncio.create_task(kv.put("first", "v"))
         await eventually(lambda: len(store.batches) == 2)
 
         with pytest.raises(raftkv.DeadlineExceeded, match="earlier calls were still waiting for a response"):
             await kv.put("second", "v", timeout=0.1)
 
-        store.gate.set()
+        store.may_proceed.set()
         await first
 
 
@@ -386,7 +386,7 @@ async def test_a_call_to_one_endpoint_is_never_sent_to_another(new_store: NewSto
 
         with pytest.raises(raftkv.Unavailable, match=f"cannot connect to {dead}"):
             await kv.status(dead)
-        second.gate.clear()
+        second.may_proceed.clear()
         with pytest.raises(raftkv.DeadlineExceeded, match="no answer from"):
             await kv.status(second.address, timeout=0.1)
 

@@ -14,7 +14,7 @@ import pytest
 import raftkv
 import raftkv.testing
 from raftkv.client.transport.engine import Engine
-from tests.client.bad_network import network_to
+from tests.client.bad_network import relays_to
 from tests.needs import needs
 from tests.server.etcd_process import etcd_in
 from tests.server.process import servers_in
@@ -68,7 +68,7 @@ def test_a_report_of_progress_is_no_change(kv):
 
 def test_the_age_includes_the_time_for_which_a_change_is_in_flight(kv, endpoint):
     prefix = uuid.uuid4().hex
-    with network_to([endpoint.removeprefix("http://")]) as network, raftkv.connect(network.endpoints) as far:
+    with relays_to([endpoint.removeprefix("http://")]) as network, raftkv.connect(network.endpoints) as far:
         mirror = far.mirror(prefix, timeout=WAIT_S)
         network.bytes_per_s = 200_000
         kv.put(prefix, "x" * 200_000)
@@ -83,7 +83,7 @@ def test_the_age_includes_the_time_for_which_a_change_is_in_flight(kv, endpoint)
 
 
 def test_a_mirror_reads_its_keys_again_whether_a_new_store_is_behind_or_ahead(empty_store, caplog):
-    with network_to([""]) as network, raftkv.connect(network.endpoints, timeout=WAIT_S) as kv:
+    with relays_to([""]) as network, raftkv.connect(network.endpoints, timeout=WAIT_S) as kv:
         mirror = None
         for key, write_count in [("old", 10), ("behind", 2), ("ahead", 20)]:
             with empty_store() as address, raftkv.connect(address, timeout=WAIT_S) as near:
@@ -135,7 +135,7 @@ def test_a_mirror_sends_no_reads_while_no_server_accepts_its_watch(monkeypatch):
 def test_a_mirror_stays_young_after_a_compaction_has_ended_the_watch_of_another(empty_store):
     with (
         empty_store() as address,
-        network_to([address]) as network,
+        relays_to([address]) as network,
         raftkv.connect(network.endpoints, timeout=WAIT_S) as kv,
         raftkv.connect(address, timeout=WAIT_S) as near,
     ):
@@ -154,7 +154,7 @@ def test_a_mirror_stays_young_after_a_compaction_has_ended_the_watch_of_another(
 
 @pytest.mark.parametrize("older_bytes", [0, 100_000])
 def test_a_mirror_notices_a_new_store_with_the_same_revisions_and_the_same_last_key(empty_store, older_bytes):
-    with network_to([""]) as network, raftkv.connect(network.endpoints, timeout=WAIT_S) as kv:
+    with relays_to([""]) as network, raftkv.connect(network.endpoints, timeout=WAIT_S) as kv:
         mirror = None
         for database in ("old", "new"):
             with empty_store() as address, raftkv.connect(address, timeout=WAIT_S) as near:

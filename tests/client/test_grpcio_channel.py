@@ -131,7 +131,7 @@ def test_closing_the_client_ends_its_threads_but_not_the_channel(channel: grpc.C
 @pytest.mark.long
 async def test_closing_a_channel_fails_its_calls_without_cancelling_their_callers(store: FakeStore) -> None:
     channel = grpc.aio.insecure_channel(store.address, GRPC_OPTIONS)
-    store.gate.clear()
+    store.may_proceed.clear()
     async with raftkv.aio.connect(channels=channel) as kv:
         write = asyncio.create_task(kv.put("k", "v"))
         await eventually(lambda: store.batches == [1])

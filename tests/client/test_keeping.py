@@ -15,15 +15,15 @@ import raftkv
 from raftkv import Limits
 from raftkv.client.transport.endpoint import Endpoint
 from raftkv.errors import Code
-from tests.client.bad_network import network_to, no_name_server
+from tests.client.bad_network import no_name_server, relays_to
 from tests.client.fakes import failure
 from tests.support import WAIT_S, eventually
 
-HASTY = {"timeout": WAIT_S, "limits": Limits(stall_s=0.05)}
+SHORT_STALL_OPTIONS = {"timeout": WAIT_S, "limits": Limits(stall_s=0.05)}
 
 
 @pytest.fixture
-def patient_single_endpoint():
+def long_stall_for_single_endpoint():
     """These tests use the real limits."""
 
 
@@ -33,8 +33,8 @@ async def test_calls_and_watches_keep_a_silent_connection_while_no_other_answers
     for name in ("watches.watch_pool.QUIET_S", "watches.watch_pool.LIFE_S", "transport.channel.ASK_AFTER_S"):
         monkeypatch.setattr(f"raftkv.client.{name}", 0.05)
     monkeypatch.setattr("raftkv.client.transport.channel.SIGN_S", 0.05)
-    with network_to([store.address]) as network:
-        async with raftkv.aio.connect(network.endpoints, **HASTY) as kv, kv.watch("k"):
+    with relays_to([store.address]) as network:
+        async with raftkv.aio.connect(network.endpoints, **SHORT_STALL_OPTIONS) as kv, kv.watch("k"):
             with no_name_server() if trouble == "no name server" else nullcontext():
                 network.new_connections = "refused" if trouble == "no name server" else trouble
                 await kv.put("first", "")
@@ -53,7 +53,7 @@ async def test_calls_and_watches_keep_a_silent_connection_while_no_other_answers
 @pytest.mark.long
 async def test_a_server_that_rejects_a_call_is_kept_while_no_other_answers(store):
     refusals = [failure(Code.UNAVAILABLE, "etcdserver: no leader", not_applied=True)] * 3
-    with network_to([store.address]) as network:
+    with relays_to([store.address]) as network:
         async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S) as kv:
             await kv.get("k")
             network.new_connections = "refused"
@@ -68,10 +68,10 @@ async def test_a_server_that_rejects_a_call_is_kept_while_no_other_answers(store
 async def test_calls_and_watches_take_turns_to_connect_to_a_silent_endpoint(store, monkeypatch):
     monkeypatch.setattr("raftkv.client.watches.watch_pool.QUIET_S", 0.05)
     monkeypatch.setattr(Endpoint, "limit_s", lambda *_: WAIT_S)
-    with network_to([store.address]) as network:
+    with relays_to([store.address]) as network:
         async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S) as kv, kv.watch("k"):
             network.new_connections = "ignored"
-            store.gate.clear()
+            store.may_proceed.clear()
             with pytest.raises(raftkv.DeadlineExceeded):
                 await kv.get("k", timeout=1.5)
 
@@ -81,7 +81,7 @@ async def test_calls_and_watches_take_turns_to_connect_to_a_silent_endpoint(stor
 
 @pytest.mark.long
 async def test_refused_attempts_become_rarer(store):
-    with network_to([store.address]) as network:
+    with relays_to([store.address]) as network:
         network.new_connections = "refused"
         async with raftkv.aio.connect(network.endpoints) as kv:
             began = time.monotonic()
@@ -105,7 +105,7 @@ def test_each_timeout_doubles_the_next_time_limit_with_jitter():
 
 @pytest.mark.long
 async def test_a_client_connects_although_that_takes_longer_than_its_first_time_limit(store):
-    with network_to([store.address]) as network:
+    with relays_to([store.address]) as network:
         network.round_trip_s = 0.2
         async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S, limits=Limits(connect_timeout_s=0.1)) as kv:
             assert await kv.get("k") is None
@@ -115,7 +115,7 @@ async def test_a_client_connects_although_that_takes_longer_than_its_first_time_
 async def test_a_steady_slow_link_causes_no_new_connections(store, monkeypatch):
     monkeypatch.setattr("raftkv.client.transport.silence.SLOW_MEMORY_S", 0)
     monkeypatch.setattr(Endpoint, "waits_s", lambda *_, **__: [WAIT_S])  # Count attempts, not their dials.
-    with network_to([store.address]) as network:
+    with relays_to([store.address]) as network:
         network.round_trip_s = 1.1
         limits = Limits(stall_s=1, connect_timeout_s=WAIT_S)
         async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S, limits=limits) as kv:
@@ -127,7 +127,7 @@ async def test_a_steady_slow_link_causes_no_new_connections(store, monkeypatch):
 
 @pytest.mark.long
 async def test_a_frame_that_takes_long_to_arrive_is_no_silence(node):
-    with network_to([node]) as network:
+    with relays_to([node]) as network:
         limits = Limits(stall_s=1.5, connect_timeout_s=WAIT_S)
         async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S, limits=limits) as kv:
             await kv.put("one large frame", bytes(250_000))
@@ -155,7 +155,7 @@ async def test_a_client_tries_the_other_addresses_of_a_name_if_the_first_one_han
 async def test_a_renewal_counts_although_its_response_arrives_after_the_next_attempt_has_begun(node, monkeypatch):
     monkeypatch.setattr("raftkv.client.coordination.lease_validity.LeaseValidity.renew_in", lambda *_: 0.1)
     monkeypatch.setattr("raftkv.client.coordination.leasing.attempt_s", lambda _: 0.1)
-    with network_to([node]) as network:
+    with relays_to([node]) as network:
         async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S) as kv, kv.lease(600) as lease:
             network.round_trip_s, slow_since = 0.3, time.monotonic()
 

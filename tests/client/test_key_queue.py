@@ -15,7 +15,7 @@ from raftkv.client.watches.watch_pool import WatchPool
 from raftkv.errors import Code, Outcome
 from tests.support import WAIT_S, eventually
 
-pytestmark = pytest.mark.usefixtures("patient_leaving", "patient_single_endpoint")
+pytestmark = pytest.mark.usefixtures("patient_leaving", "long_stall_for_single_endpoint")
 
 
 @pytest.mark.long

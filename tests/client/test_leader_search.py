@@ -15,11 +15,11 @@ import raftkv
 import raftkv.testing
 from raftkv.client.transport import engine, leader_search
 from raftkv.lab.cluster.ports import port_of
-from tests.client.bad_network import network_to
+from tests.client.bad_network import relays_to
 from tests.rigs import delay
 from tests.support import WAIT_S, free_port, wait_for
 
-PATIENT = {"timeout": WAIT_S, "limits": raftkv.Limits(stall_s=WAIT_S)}
+LONG_TIMEOUTS = {"timeout": WAIT_S, "limits": raftkv.Limits(stall_s=WAIT_S)}
 
 
 @pytest.fixture(scope="module")
@@ -53,7 +53,7 @@ def test_a_blocking_writer_follows_the_leader_and_reads_its_writes(endpoints, ca
             assert kv.increment(key) == next(numbers) == int(kv.get(key, serializable=True).text)
         return moves(caplog)
 
-    with raftkv.connect([endpoints[0], f"127.0.0.1:{free_port()}", *endpoints[1:]], **PATIENT) as kv:
+    with raftkv.connect([endpoints[0], f"127.0.0.1:{free_port()}", *endpoints[1:]], **LONG_TIMEOUTS) as kv:
         wait_for(count, "the client moves")
         kv.move_leader(kv.status(endpoints[1]).member_id, endpoint=endpoints[2])
         wait_for(lambda: len(count()) > 1, "the client moves again")
@@ -69,7 +69,7 @@ async def test_a_client_that_is_never_idle_moves_and_applies_each_write_once(end
         while not moves(caplog):
             numbers.append(await kv.increment(key))
 
-    async with raftkv.aio.connect(endpoints, **PATIENT) as kv, asyncio.timeout(WAIT_S):
+    async with raftkv.aio.connect(endpoints, **LONG_TIMEOUTS) as kv, asyncio.timeout(WAIT_S):
         await asyncio.gather(*(count() for _ in range(8)))
 
     assert sorted(numbers) == list(range(1, len(numbers) + 1))
@@ -81,7 +81,7 @@ def test_a_client_stays_at_a_follower(endpoints, reason, monkeypatch):
     if reason == "busy":
         monkeypatch.setattr(leader_search, "BUSY_S", 0)
     listed = endpoints[:2] if reason == "leader is not listed" else endpoints
-    with raftkv.connect(listed, prefer_leader=reason != "argument", **PATIENT) as kv:
+    with raftkv.connect(listed, prefer_leader=reason != "argument", **LONG_TIMEOUTS) as kv:
         for _ in range(60):
             kv.get("k") if reason == "only reads" else kv.put("k", "v")
 
@@ -100,7 +100,7 @@ def test_a_client_does_not_move_to_a_distant_leader(endpoints, caplog, monkeypat
     with (
         delay.listeners(1) as (far,),
         delay.relaying({far: int(endpoints[2].split(":")[1])}, 0.1),
-        raftkv.connect([endpoints[0], f"127.0.0.1:{port_of(far)}"], **PATIENT) as kv,
+        raftkv.connect([endpoints[0], f"127.0.0.1:{port_of(far)}"], **LONG_TIMEOUTS) as kv,
     ):
         wait_for(lambda: kv.put("k", "v") and len(verdicts) > 1, "two searches")
 
@@ -117,7 +117,7 @@ def test_a_search_without_a_result_does_not_delay_the_search_after_a_failover(en
 
     monkeypatch.setattr(leader_search, "_is_as_near", only_the_second_time)
     monkeypatch.setattr(leader_search, "PAUSE_S", leader_search.PAUSE_MAX_S)
-    with network_to(endpoints[:1]) as first, raftkv.connect(first.endpoints + endpoints[1:], **PATIENT) as kv:
+    with relays_to(endpoints[:1]) as first, raftkv.connect(first.endpoints + endpoints[1:], **LONG_TIMEOUTS) as kv:
         wait_for(lambda: kv.put("k", "v") and verdicts, "the first search")
         first.break_connections()
         wait_for(lambda: kv.put("k", "v") and moves(caplog), "the client moves")

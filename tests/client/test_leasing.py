@@ -25,20 +25,20 @@ class ForgetfulLeases:
         granted: TTL by id.
         asked: the ids in all requests.
         arrived, revoked: set when a request has arrived, or a lease was revoked.
-        gate: while it is cleared, requests wait.
+        may_proceed: while it is cleared, requests wait.
     """
 
     def __init__(self, *, loses: int) -> None:
         self.loses = loses
         self.granted: dict[int, int] = {}
         self.asked: list[int] = []
-        self.arrived, self.gate, self.revoked = asyncio.Event(), asyncio.Event(), asyncio.Event()
-        self.gate.set()
+        self.arrived, self.may_proceed, self.revoked = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        self.may_proceed.set()
 
     async def grant(self, request: rpc_pb2.LeaseGrantRequest, context: Any) -> rpc_pb2.LeaseGrantResponse:
         self.asked.append(request.ID)
         self.arrived.set()
-        await self.gate.wait()
+        await self.may_proceed.wait()
         is_known = request.ID in self.granted
         self.granted.setdefault(request.ID, request.TTL + 1)
         if self.loses:
@@ -99,7 +99,7 @@ async def test_a_repeated_lease_grant_creates_one_lease() -> None:
 @pytest.mark.long
 async def test_a_lease_granted_after_its_caller_gave_up_is_revoked() -> None:
     leases = ForgetfulLeases(loses=0)
-    leases.gate.clear()
+    leases.may_proceed.clear()
     async with leases.listening() as address, raftkv.aio.connect(address) as kv:
         granting = asyncio.ensure_future(kv.lease(60).start())
         async with asyncio.timeout(WAIT_S):
@@ -107,7 +107,7 @@ async def test_a_lease_granted_after_its_caller_gave_up_is_revoked() -> None:
             granting.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await granting
-            leases.gate.set()
+            leases.may_proceed.set()
             await leases.revoked.wait()
         assert leases.granted == {}
 

@@ -41,13 +41,13 @@ async def test_cancelling_an_acquire_deletes_its_key_on_a_shared_lease(queue: Fa
     """A key that is left in the queue blocks the lock for as long as its lease lives."""
     await lock.acquire()
     await lock.release()
-    queue.gate.clear()
+    queue.may_proceed.clear()
     before = queue.arrived
     acquiring = asyncio.create_task(lock.acquire())
     await eventually(lambda: queue.arrived > before)
 
     acquiring.cancel()
-    queue.gate.set()
+    queue.may_proceed.set()
     with pytest.raises(asyncio.CancelledError):
         await acquiring
 
@@ -135,13 +135,13 @@ async def test_a_waiting_lock_keeps_its_place_in_the_queue_on_the_next_event_loo
     """asyncio cancels the tasks that still run when a loop ends. This must not count as giving up the place in the
     queue.
     """
-    queue.gate.clear()
+    queue.may_proceed.clear()
     before = queue.arrived
     acquiring = asyncio.create_task(lock.acquire())
     await eventually(lambda: queue.arrived > before)
     queue.is_closed = True
     acquiring.cancel()
-    queue.gate.set()
+    queue.may_proceed.set()
     with pytest.raises(asyncio.CancelledError):
         await acquiring
     await eventually(lambda: queue.answered == queue.arrived)
@@ -174,13 +174,13 @@ async def test_locks_that_start_the_same_lease_at_once_share_it(queue: FakeQueue
     """A second lease would be renewed until the client is closed, and its lock would never become free."""
     lease = AsyncLease(queue.engine_provider, 1000, timeout=1)
     locks = [AsyncLock(queue.engine_provider, name, 10, timeout=1, wait=None, lease=lease) for name in ("a", "b")]
-    queue.gate.clear()
+    queue.may_proceed.clear()
     acquiring = [asyncio.create_task(lock.acquire()) for lock in locks]
     await eventually(lambda: queue.arrived > 0)
     await asyncio.sleep(0)
     granting = queue.arrived
 
-    queue.gate.set()
+    queue.may_proceed.set()
     await asyncio.gather(*acquiring)
 
     assert granting == 1

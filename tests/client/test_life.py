@@ -66,7 +66,7 @@ def test_a_closed_sync_client_refuses_calls_and_can_be_closed_again() -> None:
 
 
 async def test_closing_a_client_reports_the_outcome_of_every_operation(store: FakeStore) -> None:
-    store.gate.clear()
+    store.may_proceed.clear()
     kv = raftkv.aio.connect(store.address, limits=raftkv.Limits(operations_max=2, queue_operations_max=1))
     flying = [asyncio.create_task(kv.put("w", "v")), asyncio.create_task(kv.get("r"))]
     await eventually(lambda: bool(store.batches))
@@ -87,7 +87,7 @@ async def test_an_unanswered_write_to_one_endpoint_has_an_unknown_outcome(store:
     """This holds after a timeout and after closing the client. Only a write that was never sent is certainly not
     applied.
     """
-    store.gate.clear()
+    store.may_proceed.clear()
     kv = raftkv.aio.connect(store.address)
     while not store.unary:  # Until one has arrived in time.
         with pytest.raises(raftkv.DeadlineExceeded) as late:
@@ -109,7 +109,7 @@ async def test_an_unanswered_write_to_one_endpoint_has_an_unknown_outcome(store:
 
 
 async def test_closing_a_client_wakes_waiting_threads(store: FakeStore) -> None:
-    store.gate.clear()
+    store.may_proceed.clear()
     kv = raftkv.connect(store.address)
     call = asyncio.create_task(asyncio.to_thread(kv.put, "k", "v"))
     await eventually(lambda: bool(store.batches))

@@ -42,7 +42,7 @@ def queued(kv: raftkv.Client, name: str) -> int:
     return kv.count(prefix=f"{name}/")
 
 
-def in_vain(wait: Callable[[float], T]) -> T:
+def wait_until_timeout(wait: Callable[[float], T]) -> T:
     """Wait for a lock that is not free, long enough to enter its queue on a slow host."""
     for wait_s in (0.2, 2.0):
         with contextlib.suppress(raftkv.Unreachable):
@@ -88,7 +88,7 @@ def test_a_lock_request_that_times_out_leaves_the_queue(kv: raftkv.Client, name:
     with kv.lock(name) as held:
         late = kv.lock(name)
         with pytest.raises(raftkv.DeadlineExceeded, match=rf"the lock '{name}' was not free within [\d.]+ s"):
-            in_vain(lambda wait_s: late.acquire(timeout=wait_s))
+            wait_until_timeout(lambda wait_s: late.acquire(timeout=wait_s))
         assert [item.key for item in kv.range(prefix=f"{name}/")] == [held.key]
         with pytest.raises(RuntimeError, match="not held"):
             _ = late.fencing_token
@@ -238,7 +238,7 @@ def test_the_client_waits_for_a_lock_of_etcdctl(kv: raftkv.Client, endpoint: str
     with etcdctl(endpoint, "lock", name) as theirs:
         wait_for(lambda: queued(kv, name) == 1, "etcdctl did not take the lock")
         with pytest.raises(raftkv.DeadlineExceeded):
-            in_vain(lambda wait_s: kv.lock(name, timeout=wait_s).acquire())
+            wait_until_timeout(lambda wait_s: kv.lock(name, timeout=wait_s).acquire())
         theirs.send_signal(signal.SIGINT)
         with kv.lock(name, timeout=WAIT_S) as lock:
             assert lock.is_held

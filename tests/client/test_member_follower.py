@@ -28,7 +28,7 @@ from raftkv.net import same_cluster
 from raftkv.version import CLUSTER_VERSION
 from tests.certificate_files import Authority
 from tests.cli.serve.test_join import start
-from tests.client.in_namespace import NAMESPACE, USER, restrict
+from tests.client.in_namespace import NAMESPACE, USER, add_namespace_user
 from tests.client.test_own_cluster import restored_from
 from tests.needs import needs
 from tests.server.etcd_process import etcd_in
@@ -67,9 +67,9 @@ class Address(socketserver.ThreadingTCPServer):
                 far = stack.enter_context(socket.create_connection(self._owner.split(":")))
                 self._sockets += [near, far]
                 self.dials, received, answered = self.dials + 1, self.received, self.answered
-            back = threading.Thread(target=carry, args=(far, near, answered))
+            back = threading.Thread(target=forward_and_copy, args=(far, near, answered))
             back.start()
-            carry(near, far, received)
+            forward_and_copy(near, far, received)
             back.join()
 
     def close(self) -> None:
@@ -78,7 +78,7 @@ class Address(socketserver.ThreadingTCPServer):
         self.server_close()
 
 
-def carry(source, target, copy) -> None:
+def forward_and_copy(source, target, copy) -> None:
     with suppress(OSError):
         while data := source.recv(65536):
             try:
@@ -132,7 +132,7 @@ def moving(request, servers):
             own = start(servers, "own", "--advertise-client-urls", url).ready().endpoint
             wait_for_cluster_version([own], CLUSTER_VERSION)
             foreign = restored_from(own, servers, "foreign")
-        restrict(own)
+        add_namespace_user(own)
         given.lead_to(own)
         learned.lead_to(own)
         yield given, learned, own, foreign

@@ -18,12 +18,12 @@ import raftkv.testing
 from raftkv.client.threads import direct_line
 from raftkv.client.transport import engine, leader_search, near_search
 from raftkv.client.transport.near_search import ResponseTimes, nearest, steady_part_s
-from tests.client.bad_network import network_to
+from tests.client.bad_network import relays_to
 from tests.needs import missing
 from tests.rigs.distant_zones import distant_zones, missing_for_zones
 from tests.support import WAIT_S, eventually, wait_for
 
-PATIENT = {"timeout": WAIT_S, "limits": raftkv.Limits(stall_s=WAIT_S)}
+LONG_TIMEOUTS = {"timeout": WAIT_S, "limits": raftkv.Limits(stall_s=WAIT_S)}
 DISTANCE_S = 0.06
 
 
@@ -96,14 +96,14 @@ def follower(cluster):
 
 @pytest.fixture
 def far(cluster, searches):
-    with network_to([cluster.endpoint(cluster.leader)]) as network:
+    with relays_to([cluster.endpoint(cluster.leader)]) as network:
         network.round_trip_s = DISTANCE_S
         yield network
 
 
 @pytest.fixture
 def near(cluster, follower):
-    with network_to([cluster.endpoint(follower)]) as network:
+    with relays_to([cluster.endpoint(follower)]) as network:
         yield network
 
 
@@ -128,7 +128,7 @@ def is_unused(network):
 @pytest.mark.long
 @pytest.mark.usefixtures("transport")
 def test_a_reader_with_a_namespace_leaves_a_distant_member(far, near, caplog):
-    with raftkv.connect(far.endpoints + near.endpoints, namespace="shop/", **PATIENT) as kv:
+    with raftkv.connect(far.endpoints + near.endpoints, namespace="shop/", **LONG_TIMEOUTS) as kv:
         read_until(kv, lambda: moves(caplog))
 
         assert kv.status().member_id == kv.status(near.endpoints[0]).member_id
@@ -143,7 +143,7 @@ async def test_a_client_that_is_never_idle_moves_nearer_and_applies_each_write_o
             numbers.append(number := await kv.increment(key))
             assert int((await kv.get(key, serializable=True)).text) >= number
 
-    async with raftkv.aio.connect(far.endpoints + near.endpoints, **PATIENT) as kv, asyncio.timeout(WAIT_S):
+    async with raftkv.aio.connect(far.endpoints + near.endpoints, **LONG_TIMEOUTS) as kv, asyncio.timeout(WAIT_S):
         await asyncio.gather(*(count() for _ in range(8)))
 
     assert sorted(numbers) == list(range(1, len(numbers) + 1))
@@ -170,7 +170,7 @@ def test_a_move_waits_for_a_read_on_the_direct_line(far, near, caplog, monkeypat
     monkeypatch.setattr(near_search, "open_batches", wait_for_a_read)
     for name, value in {"_read": slow_read, "CALLS_BEFORE": 0, "OPEN_S": 3.0}.items():
         monkeypatch.setattr(direct_line, name, value)
-    with raftkv.connect(far.endpoints + near.endpoints, **PATIENT) as kv:
+    with raftkv.connect(far.endpoints + near.endpoints, **LONG_TIMEOUTS) as kv:
         read_until(kv, lambda: moves(caplog))
 
     assert not moved_meanwhile
@@ -186,7 +186,7 @@ def test_watches_waiters_and_renewals_leave_a_distant_member_and_miss_nothing(cl
 
     with ExitStack() as stack:
         threads, other = stack.enter_context(ThreadPoolExecutor(1)), stack.enter_context(cluster.connect())
-        kv = stack.enter_context(raftkv.connect(far.endpoints + near.endpoints, **PATIENT))
+        kv = stack.enter_context(raftkv.connect(far.endpoints + near.endpoints, **LONG_TIMEOUTS))
         stack.enter_context(kv.lease(ttl=3))  # Its renewals are the only regular calls.
         watch = stack.enter_context(kv.watch(key, revision=other.put("k", "").revision))
         with other.lock(f"lock/{key}"):
@@ -202,7 +202,7 @@ def test_watches_waiters_and_renewals_leave_a_distant_member_and_miss_nothing(cl
 @pytest.mark.long
 def test_a_quiet_watch_from_before_a_compaction_moves_nearer_and_continues(cluster, far, near, caplog):
     key, near.new_connections = uuid.uuid4().hex, "refused"
-    with cluster.connect() as other, raftkv.connect(far.endpoints + near.endpoints, **PATIENT) as kv:
+    with cluster.connect() as other, raftkv.connect(far.endpoints + near.endpoints, **LONG_TIMEOUTS) as kv:
         watch = kv.watch(key, revision=other.put(key, "first").revision)
         next(watch)
         other.put("k", "")
@@ -218,7 +218,7 @@ def test_a_quiet_watch_from_before_a_compaction_moves_nearer_and_continues(clust
 
 @pytest.mark.long
 def test_a_client_of_a_near_member_opens_no_other_connection(far, near, searches):
-    with raftkv.connect(near.endpoints + far.endpoints, **PATIENT) as kv, kv.watch("k"):
+    with raftkv.connect(near.endpoints + far.endpoints, **LONG_TIMEOUTS) as kv, kv.watch("k"):
         read_until(kv, lambda: len(searches) >= 2)
 
     assert not far.accepted_at
@@ -231,7 +231,7 @@ async def test_a_busy_event_loop_does_not_look_like_a_distance(far, near, search
             time.sleep(DISTANCE_S / 2)  # noqa: ASYNC251
             await asyncio.sleep(0)
 
-    async with raftkv.aio.connect(near.endpoints + far.endpoints, **PATIENT) as kv:
+    async with raftkv.aio.connect(near.endpoints + far.endpoints, **LONG_TIMEOUTS) as kv:
         await kv.get("k")
         computing = asyncio.create_task(compute())
         while not searches:
@@ -243,7 +243,7 @@ async def test_a_busy_event_loop_does_not_look_like_a_distance(far, near, search
 
 @pytest.mark.long
 def test_a_client_without_a_preference_stays_at_a_distant_member(far, near, searches):
-    with raftkv.connect(far.endpoints + near.endpoints, prefer_leader=False, **PATIENT) as kv, kv.watch("k"):
+    with raftkv.connect(far.endpoints + near.endpoints, prefer_leader=False, **LONG_TIMEOUTS) as kv, kv.watch("k"):
         for _ in range(25):
             kv.get("k")
 
@@ -260,7 +260,7 @@ def test_a_client_does_not_move_to_an_endpoint_that_is(kind, far, near, open_nod
         near.servers = [open_node]
     else:
         near.new_connections = "preface-only"
-    with raftkv.connect(far.endpoints + near.endpoints, **PATIENT) as kv:
+    with raftkv.connect(far.endpoints + near.endpoints, **LONG_TIMEOUTS) as kv:
         read_until(kv, lambda: len(near.accepted_at) >= 2)
 
     assert not moves(caplog)
@@ -272,7 +272,7 @@ def test_a_near_member_that_is_cut_off_attracts_a_client_only_when_it_has_caught
 ):
     key = uuid.uuid4().hex
     cluster.partition(follower)
-    with raftkv.connect(far.endpoints + near.endpoints, **PATIENT) as kv:
+    with raftkv.connect(far.endpoints + near.endpoints, **LONG_TIMEOUTS) as kv:
         try:
             kv.put(key, "new")
             read_until(kv, lambda: len(near.accepted_at) >= 2)
@@ -293,7 +293,7 @@ def test_a_reader_returns_from_a_distant_zone_after_its_near_member_does(tmp_pat
     monkeypatch.setattr(near_search, "steady_part_s", lambda _: 0.0)
     with distant_zones({"ab": 1000 * DISTANCE_S}, "a1 b1 b2", tmp_path) as zones, zones.inside("a"):
         zones.start()
-        with raftkv.connect(zones.endpoints("b1 b2 a1"), namespace="shop/", **PATIENT) as kv:
+        with raftkv.connect(zones.endpoints("b1 b2 a1"), namespace="shop/", **LONG_TIMEOUTS) as kv:
             read_until(kv, lambda: moves(caplog))
             zones.members["a1"].kill()
             kv.get("k")

@@ -14,7 +14,7 @@ import raftkv
 from raftkv.client.threads import direct_line
 from raftkv.client.transport import engine, session
 from raftkv.errors import ANSWER_NOT_KEPT
-from tests.client.bad_network import network_to
+from tests.client.bad_network import relays_to
 from tests.client.test_direct_line import warm
 from tests.support import WAIT_S
 
@@ -34,7 +34,7 @@ def overtaken(monkeypatch):
 
 @pytest.fixture
 def relay(open_node):
-    with raftkv.connect(open_node, timeout=WAIT_S) as kv, network_to([open_node]) as network:
+    with raftkv.connect(open_node, timeout=WAIT_S) as kv, relays_to([open_node]) as network:
         kv.put("overtaken", LARGE)
         yield network
 
@@ -42,7 +42,7 @@ def relay(open_node):
 @pytest.fixture
 def spare(open_node):
     """A second way to the node, which `delay` opens."""
-    with network_to([open_node]) as network:
+    with relays_to([open_node]) as network:
         network.new_connections = "refused"
         yield network
 

@@ -22,15 +22,15 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.net import same_cluster
 from raftkv.offline.restoring import restore
 from raftkv.pb import paths
-from tests.client.bad_network import network_to, no_name_server
-from tests.client.in_namespace import PASSWORD, USER, restrict
+from tests.client.bad_network import no_name_server, relays_to
+from tests.client.in_namespace import PASSWORD, USER, add_namespace_user
 from tests.server.process import servers_in
 from tests.state.auth.signing_in import etcd_for_users
 from tests.support import WAIT_S, free_port, wait_for
 
 pytestmark = pytest.mark.long
 GONE_S = 0.5
-PATIENT = raftkv.Limits(stall_s=WAIT_S, connect_timeout_s=WAIT_S)
+LONG_TIMEOUTS = raftkv.Limits(stall_s=WAIT_S, connect_timeout_s=WAIT_S)
 
 
 @pytest.fixture(scope="module")
@@ -77,7 +77,7 @@ def short_surveys(monkeypatch):
     monkeypatch.setattr(same_cluster, "GONE_S", GONE_S)
 
 
-def nowhere():
+def unused_address():
     return f"127.0.0.1:{free_port()}"
 
 
@@ -90,7 +90,7 @@ def reroute(network, *servers):
 @contextmanager
 def client_of(own, key, count=3, **login):
     with (
-        network_to([own] * count) as network,
+        relays_to([own] * count) as network,
         raftkv.connect(network.endpoints, timeout=WAIT_S, prefer_leader=False, **login) as kv,
     ):
         kv.put(key, "own")
@@ -104,7 +104,7 @@ def meet_neighbour(network, kv, key, own, other, caplog):
     """
 
     def has_met():
-        reroute(network, nowhere(), other, own)
+        reroute(network, unused_address(), other, own)
         assert kv.get(key).value == b"own"
         return kv.sender.access.cluster.rule.neighbours and "is not used: it belongs to another cluster" in caplog.text
 
@@ -114,7 +114,7 @@ def meet_neighbour(network, kv, key, own, other, caplog):
 def test_calls_watches_and_leases_pass_over_another_cluster_with_one_warning(own, other, key, caplog):
     with client_of(own, key) as (network, kv), kv.lease(60) as lease, kv.watch(key) as events:
         meet_neighbour(network, kv, key, own, other, caplog)
-        reroute(network, nowhere(), other, own)
+        reroute(network, unused_address(), other, own)
 
         kv.put(key, "later", lease=lease)
 
@@ -126,12 +126,12 @@ def test_a_neighbour_is_no_restore(own, other, key, caplog, monkeypatch):
     with client_of(own, key) as (network, kv):
         meet_neighbour(network, kv, key, own, other, caplog)
         monkeypatch.setattr(same_cluster, "GONE_S", GONE_S)
-        reroute(network, nowhere(), other, nowhere())
+        reroute(network, unused_address(), other, unused_address())
 
         with pytest.raises(raftkv.RequestError, match="belongs to another cluster"):
             kv.get(key, timeout=3 * GONE_S)
 
-        reroute(network, own, other, nowhere())
+        reroute(network, own, other, unused_address())
         assert kv.get(key).value == b"own"
 
 
@@ -140,7 +140,7 @@ def test_a_user_who_may_not_read_the_status_of_etcd_stays_with_it(restricted_etc
     with client_of(own, key, user=USER, password=PASSWORD.format(name=USER)) as (network, kv):
         meet_neighbour(network, kv, key, own, other, caplog)
         monkeypatch.setattr(same_cluster, "GONE_S", GONE_S)
-        reroute(network, nowhere(), other, nowhere())
+        reroute(network, unused_address(), other, unused_address())
 
         with pytest.raises(raftkv.RequestError, match="belongs to another cluster"):
             kv.get(key, timeout=3 * GONE_S)
@@ -149,7 +149,7 @@ def test_a_user_who_may_not_read_the_status_of_etcd_stays_with_it(restricted_etc
 def test_a_new_connection_is_checked_without_a_login(restricted_etcd, key, monkeypatch):
     """The logins of many clients at all members would overwhelm etcd after a restart."""
     own = restricted_etcd.removeprefix("http://")
-    login = {"user": USER, "password": PASSWORD.format(name=USER), "limits": PATIENT}
+    login = {"user": USER, "password": PASSWORD.format(name=USER), "limits": LONG_TIMEOUTS}
     monkeypatch.setattr(cluster_check, "STRANGERS_AFTER_S", WAIT_S)
     with client_of(own, key, count=1, **login) as (network, kv):
         asked, ask = [], Channel.ask
@@ -170,7 +170,7 @@ def two_etcds(restricted_etcd, key, tmp_path):
         for _ in range(50):
             kv.put(key, "own")
     with etcd_for_users(tmp_path) as younger:
-        restrict(younger)
+        add_namespace_user(younger)
         yield own, younger, login
 
 
@@ -185,7 +185,7 @@ def test_a_user_follows_a_restored_etcd_with_a_shorter_log(two_etcds, key):
 def test_a_user_finds_a_mistyped_etcd_with_a_shorter_log(two_etcds, key, caplog, monkeypatch):
     own, mistyped, login = two_etcds
     monkeypatch.setattr(cluster_check, "STRANGERS_AFTER_S", 1.0)
-    with raftkv.connect([own, mistyped], timeout=WAIT_S, limits=PATIENT, **login) as kv:
+    with raftkv.connect([own, mistyped], timeout=WAIT_S, limits=LONG_TIMEOUTS, **login) as kv:
         kv.put(key, "own")
 
         wait_for(lambda: "is not used" in caplog.text)
@@ -196,7 +196,7 @@ def test_a_restore_that_was_a_neighbour_is_followed_once_all_endpoints_lead_to_i
     with client_of(own, key) as (network, kv):
         meet_neighbour(network, kv, key, own, restored, caplog)
         monkeypatch.setattr(same_cluster, "GONE_S", GONE_S)
-        reroute(network, nowhere(), restored, nowhere())
+        reroute(network, unused_address(), restored, unused_address())
         with pytest.raises(raftkv.RequestError, match="belongs to another cluster"):
             kv.get(key, timeout=3 * GONE_S)
 
@@ -219,7 +219,9 @@ def test_a_restore_at_one_address_is_followed_with_a_warning(
     family, key, caplog, short_surveys, own_name, restored_name, count, restored_at
 ):
     with client_of(family[own_name], key, count) as (network, kv):
-        reroute(network, *(family[restored_name] if number == restored_at else nowhere() for number in range(count)))
+        reroute(
+            network, *(family[restored_name] if number == restored_at else unused_address() for number in range(count))
+        )
 
         assert kv.get(key) is None
     assert caplog.text.count("as after a restore") == 1
@@ -233,7 +235,7 @@ def test_a_cluster_that_is_no_restore_of_the_own_is_never_followed(
 ):
     own, stranger = ({"other": other, **family}[name] for name in (own_name, other_name))
     with client_of(own, key) as (network, kv):
-        reroute(network, *(stranger if number < other_count else nowhere() for number in range(3)))
+        reroute(network, *(stranger if number < other_count else unused_address() for number in range(3)))
 
         with pytest.raises(raftkv.RequestError, match="belongs to another cluster"):
             kv.get(key, timeout=4 * GONE_S)
@@ -253,7 +255,7 @@ def test_etcd_is_followed_only_when_all_endpoints_lead_to_it(two_etcds, key, sho
     """It cannot show that it was restored."""
     own, restored, login = two_etcds
     with client_of(own, key, count=2, **login) as (network, kv):
-        reroute(network, restored, nowhere())
+        reroute(network, restored, unused_address())
         with pytest.raises(raftkv.RequestError, match="belongs to another cluster"):
             kv.get(key, timeout=4 * GONE_S)
 
@@ -266,7 +268,7 @@ def test_a_client_of_etcd_follows_only_a_restored_raftkv_at_all_endpoints(etcd, 
     """A snapshot of etcd does not name its cluster."""
     restored = family["child"]
     with client_of(etcd.removeprefix("http://"), key, count=2) as (network, kv):
-        for servers in ((other, other), (restored, nowhere())):
+        for servers in ((other, other), (restored, unused_address())):
             reroute(network, *servers)
             with pytest.raises(raftkv.RequestError, match="belongs to another cluster"):
                 kv.get(key, timeout=4 * GONE_S)
@@ -278,7 +280,7 @@ def test_a_client_of_etcd_follows_only_a_restored_raftkv_at_all_endpoints(etcd, 
 
 def test_a_short_outage_is_no_restore(node, other, key):
     with client_of(node, key, 2) as (network, kv):
-        reroute(network, nowhere(), other)
+        reroute(network, unused_address(), other)
         with pytest.raises(raftkv.RequestError):
             kv.get(key, timeout=0.5)
 
@@ -291,7 +293,7 @@ def test_a_mistyped_endpoint_is_found_before_an_outage(other, key, tmp_path, cap
     monkeypatch.setattr(cluster_check, "STRANGERS_AFTER_S", 0.2)
     with servers_in(tmp_path) as servers:
         server = servers.start().ready()
-        with raftkv.connect([server.endpoint, other], timeout=WAIT_S, limits=PATIENT) as kv:
+        with raftkv.connect([server.endpoint, other], timeout=WAIT_S, limits=LONG_TIMEOUTS) as kv:
             kv.put(key, "own")
             wait_for(lambda: "is not used" in caplog.text)
 
@@ -318,7 +320,7 @@ def test_only_an_endpoint_that_differs_from_listed_ones_is_asked_in_advance(endp
 
 def test_a_survey_ends_when_its_endpoint_leads_to_the_own_cluster_again(node, other, key, caplog):
     with client_of(node, key, 2) as (network, kv):
-        reroute(network, other, nowhere())
+        reroute(network, other, unused_address())
         with pytest.raises(raftkv.RequestError):
             kv.get(key, timeout=0.5)
 
@@ -335,7 +337,7 @@ def test_one_backend_of_the_only_endpoint_is_no_restore(node, other, key):
             return next(backends)
 
     backends = itertools.chain([node, other], itertools.repeat(node))
-    with network_to([node]) as network, raftkv.connect(network.endpoints, timeout=WAIT_S, limits=PATIENT) as kv:
+    with relays_to([node]) as network, raftkv.connect(network.endpoints, timeout=WAIT_S, limits=LONG_TIMEOUTS) as kv:
         network.servers = Balancer()
         kv.put(key, "own")
         broken = network.break_connections()
@@ -372,7 +374,7 @@ def test_the_direct_line_does_not_use_the_new_owner_of_an_address(node, other, k
 
 def test_a_snapshot_does_not_come_from_another_cluster(node, other, key, tmp_path):
     with client_of(node, key, 2) as (network, kv):
-        reroute(network, other, nowhere())
+        reroute(network, other, unused_address())
 
         with pytest.raises(raftkv.Unavailable, match="belongs to another cluster"):
             kv.snapshot(tmp_path / "snapshot")
@@ -405,8 +407,8 @@ def test_a_cluster_that_rejects_the_login_is_passed_over(etcd, restricted_node, 
 async def test_only_a_later_connection_costs_a_call(own, key, monkeypatch):
     asked, ask = [], Channel.ask
     monkeypatch.setattr(Channel, "ask", lambda one, path, *a, **k: asked.append(path) or ask(one, path, *a, **k))
-    with network_to([own]) as network:
-        async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S, limits=PATIENT) as kv:
+    with relays_to([own]) as network:
+        async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S, limits=LONG_TIMEOUTS) as kv:
             await kv.get(key)
             assert set(asked) <= {paths.RANGE}
 

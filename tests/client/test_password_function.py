@@ -21,7 +21,7 @@ from raftkv.client.transport import password
 from tests.needs import needs
 from tests.server.grpc_api import Failed
 from tests.server.process import servers_in
-from tests.state.auth.signing_in import Side, etcd_for_users
+from tests.state.auth.signing_in import ServerWithUsers, etcd_for_users
 from tests.support import WAIT_S, eventually, wait_for
 
 pytestmark = pytest.mark.long
@@ -59,15 +59,15 @@ class Vault:
 def node_with_users(tmp_path_factory):
     with servers_in(tmp_path_factory.mktemp("node")) as servers:
         endpoint = servers.start().ready().endpoint
-        with closing(Side(endpoint)) as side:
-            side.switch_on()
+        with closing(ServerWithUsers(endpoint)) as side:
+            side.enable_auth()
             yield side, endpoint
 
 
 @pytest.fixture
 def etcd_with_users(tmp_path):
-    with etcd_for_users(tmp_path) as endpoint, closing(Side(endpoint)) as side:
-        side.switch_on()
+    with etcd_for_users(tmp_path) as endpoint, closing(ServerWithUsers(endpoint)) as side:
+        side.enable_auth()
         yield side, endpoint
 
 

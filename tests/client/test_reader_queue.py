@@ -18,7 +18,7 @@ from raftkv.client.coordination import key_queue, lock_listing, reader_queue
 from raftkv.client.coordination.signatures import sign
 from raftkv.client.threads.forwarding import finished
 from raftkv.errors import BATCH_ANSWERS_TOO_LARGE, TOO_MANY_REQUESTS
-from tests.client.test_lock import etcdctl, in_vain, queued
+from tests.client.test_lock import etcdctl, queued, wait_until_timeout
 from tests.needs import needs
 from tests.support import WAIT_S, wait_for
 
@@ -79,7 +79,7 @@ def test_a_reader_that_times_out_behind_a_writer_leaves_the_queue(kv, name) -> N
     with kv.lock(name):
         assert not can_read(kv, name)
         with pytest.raises(raftkv.StillTaken):
-            in_vain(lambda seconds: kv.lock(name, shared=True).acquire(timeout=seconds))
+            wait_until_timeout(lambda seconds: kv.lock(name, shared=True).acquire(timeout=seconds))
 
         wait_for(lambda: queued(kv, name) == 1, "the reader has stayed in the queue")
 

@@ -19,14 +19,14 @@ from raftkv.client.transport.access import Access
 from raftkv.client.transport.channel import Channel
 from raftkv.client.transport.endpoint import Endpoint
 from tests.certificate_files import Authority
-from tests.client.bad_network import network_to
-from tests.client.balancer import one_address
+from tests.client.bad_network import relays_to
+from tests.client.balancer import load_balancer
 from tests.server.process import servers_in
 from tests.support import WAIT_S, eventually
 
 
 @pytest.fixture
-def patient_single_endpoint():
+def long_stall_for_single_endpoint():
     """Overrides the fixture of conftest.py that lengthens the timeouts, because these tests use the real ones."""
 
 
@@ -73,7 +73,7 @@ def test_a_client_does_not_hurry_on_a_link_that_is_known_to_be_slow():
 async def test_a_first_call_succeeds_although_a_balancer_chooses_a_hanging_member_twice(store, long_attempts):
     with socket.create_server(("127.0.0.1", 0)) as hanging:
         members = itertools.chain([f"127.0.0.1:{hanging.getsockname()[1]}"] * 2, itertools.repeat(store.address))
-        async with one_address(lambda: next(members)) as address, raftkv.aio.connect(address, timeout=WAIT_S) as kv:
+        async with load_balancer(lambda: next(members)) as address, raftkv.aio.connect(address, timeout=WAIT_S) as kv:
             assert await kv.get("k") is None
 
 
@@ -81,7 +81,7 @@ async def test_a_first_call_succeeds_although_a_balancer_chooses_a_hanging_membe
 @pytest.mark.parametrize("trouble", ["ignored", "preface-only"])
 async def test_a_call_ends_when_a_proxy_has_a_server_again(store, long_attempts, monkeypatch, trouble):
     monkeypatch.setattr("raftkv.client.transport.endpoint.REDIAL_S", 0.2)
-    with network_to([store.address]) as network:
+    with relays_to([store.address]) as network:
         network.new_connections = trouble
         async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S) as kv:
             get = asyncio.ensure_future(kv.get("k"))
@@ -109,7 +109,7 @@ async def test_a_client_dials_the_new_address_of_a_name(store, long_attempts, mo
 @pytest.mark.parametrize("later_ones", ["ignored", "refused"])
 async def test_a_slow_first_connection_outlasts_later_ones(store, long_attempts, monkeypatch, later_ones):
     monkeypatch.setattr("raftkv.client.transport.endpoint.REDIAL_S", 0.1)
-    with network_to([store.address]) as network:
+    with relays_to([store.address]) as network:
         network.round_trip_s = 0.6
         async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S) as kv:
             get = asyncio.ensure_future(kv.get("k"))
@@ -141,15 +141,15 @@ async def test_a_client_does_not_dial_again_because_its_own_event_loop_was_block
 
 @pytest.mark.long
 async def test_a_client_stops_dialing_when_its_connection_answers_again(store, long_attempts):
-    with network_to([store.address]) as network:
+    with relays_to([store.address]) as network:
         async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S) as kv:
             await kv.get("k")
             network.new_connections = "ignored"
-            store.gate.clear()
+            store.may_proceed.clear()
             get = asyncio.ensure_future(kv.get("k"))
             await eventually(lambda: network.ignored_count)
 
-            store.gate.set()
+            store.may_proceed.set()
             await get
 
             await eventually(lambda: not network.ignored_count)

@@ -13,7 +13,7 @@ import pytest
 import raftkv
 from raftkv.errors import PERMISSION_DENIED
 from tests.server.process import servers_in
-from tests.state.auth.signing_in import BOTH, PASSWORD, Side
+from tests.state.auth.signing_in import PASSWORD, READ_WRITE, ServerWithUsers
 from tests.support import WAIT_S, wait_for
 
 pytestmark = pytest.mark.long
@@ -25,10 +25,10 @@ def side(tmp_path_factory):
     """A node whose user `shop` has the prefix `shop/`."""
     with servers_in(tmp_path_factory.mktemp("refusals")) as servers:
         endpoint = servers.start().ready().endpoint
-        with closing(Side(endpoint)) as side:
-            side.add_role("shop", (b"shop/", b"shop0", BOTH))
+        with closing(ServerWithUsers(endpoint)) as side:
+            side.add_role("shop", (b"shop/", b"shop0", READ_WRITE))
             side.add_user("shop", "shop")
-            side.switch_on()
+            side.enable_auth()
             side.address = endpoint
             yield side
 

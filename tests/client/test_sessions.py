@@ -17,7 +17,7 @@ import raftkv
 from raftkv import Limits, Outcome
 from raftkv.errors import AUTH_FAILED, NO_SPACE, SESSION_EXPIRED, SESSION_FULL, UNKNOWN_LOGIN, USER_NAME_EMPTY, Code
 from tests.client.fakes import FakeStore, failure
-from tests.client.test_failover import too_late_with
+from tests.client.test_failover import repeat_until_timeout_with
 from tests.support import eventually
 
 pytestmark = pytest.mark.usefixtures("transport")
@@ -59,12 +59,12 @@ async def test_a_write_whose_response_was_lost_is_repeated_and_applied_once(
 @pytest.mark.long
 async def test_a_write_waiting_at_a_silent_endpoint_is_repeated_at_another(pair: tuple[FakeStore, FakeStore]) -> None:
     silent, other = pair
-    silent.gate.clear()
+    silent.may_proceed.clear()
     async with raftkv.aio.connect(addresses(pair), limits=Limits(stall_s=0.1)) as kv:
         put = await kv.put("k", "v")
 
         assert other.applied == [b"k"]
-        silent.gate.set()
+        silent.may_proceed.set()
         await kv.put("next", "v")
         assert put.revision == 2
     assert (silent.applied, other.applied) == ([], [b"k", b"next"])
@@ -181,7 +181,7 @@ async def test_an_unanswered_write_without_another_endpoint_is_unknown(pair: tup
 
     store.on_batch = lose_answer
     async with raftkv.aio.connect(store.address) as kv:
-        error = await too_late_with("was sent and had no answer", lambda: kv.put("k", "v", timeout=0.5))
+        error = await repeat_until_timeout_with("was sent and had no answer", lambda: kv.put("k", "v", timeout=0.5))
 
     assert error.outcome is Outcome.UNKNOWN
 

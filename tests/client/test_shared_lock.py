@@ -18,7 +18,7 @@ import raftkv
 from raftkv.client.coordination.locking import AsyncLock
 from tests.client.fakes import FakeQueue
 from tests.client.test_lease import TTL_S, revoke
-from tests.client.test_lock import in_vain
+from tests.client.test_lock import wait_until_timeout
 from tests.support import eventually, wait_for
 
 pytestmark = pytest.mark.long
@@ -161,7 +161,7 @@ def test_acquire_returns_the_same_as_threading_lock(kv: raftkv.Client, name: str
 
         def refused(taken: raftkv.Lock = taken) -> None:
             assert taken.acquire(blocking=False) is False
-            assert in_vain(lambda wait_s: taken.acquire(True, wait_s)) is False
+            assert wait_until_timeout(lambda wait_s: taken.acquire(True, wait_s)) is False
             assert taken.acquire(True, 0) is False
             with pytest.raises(TimeoutError, match=f"the lock '{name}' was not free"):
                 taken.acquire(timeout=0)
@@ -208,14 +208,14 @@ async def test_acquire_ends_at_its_timeout_although_no_server_answers() -> None:
     queue = FakeQueue()
     holder, lock = (AsyncLock(queue.engine_provider, "n", 100, timeout=WAIT_S, wait=None) for _ in range(2))
     await holder.acquire()
-    queue.gate.clear()
+    queue.may_proceed.clear()
     loop = asyncio.get_running_loop()
     began = loop.time()
     for waiting in (lambda: lock.acquire(True, 0.1), lambda: lock.acquire(timeout=0.1)):
         with pytest.raises(raftkv.Unreachable, match="no server answered"):
             await waiting()
     assert loop.time() - began < WAIT_S
-    queue.gate.set()
+    queue.may_proceed.set()
     await queue.stop()
 
 
@@ -224,7 +224,7 @@ async def test_a_cancelled_acquire_does_not_wait_for_silent_servers() -> None:
     queue.refusals["range"] = raftkv.Unavailable("who is before us is not known", outcome=raftkv.Outcome.NOT_APPLIED)
     waiting = asyncio.create_task(AsyncLock(queue.engine_provider, "n", 10, timeout=5, wait=None).acquire())
     await eventually(lambda: queue.keys)
-    queue.gate.clear()
+    queue.may_proceed.clear()
     waiting.cancel()
 
     await asyncio.wait((waiting,), timeout=WAIT_S)

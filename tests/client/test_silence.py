@@ -17,14 +17,14 @@ from raftkv import Limits
 from raftkv.client.threads import direct_line
 from raftkv.client.transport.silence import SLOW_MEMORY_S, Silence
 from raftkv.errors import TIMED_OUT, Code
-from tests.client.balancer import one_address
+from tests.client.balancer import load_balancer
 from tests.client.fakes import failure
 from tests.client.test_direct_line import warm
 from tests.support import WAIT_S
 
 
 @pytest.fixture
-def patient_single_endpoint():
+def long_stall_for_single_endpoint():
     """These tests use the real limits."""
 
 
@@ -126,10 +126,10 @@ async def test_a_write_leaves_a_silent_server_behind_one_address(new_store, monk
     monkeypatch.setattr(direct_line, "CALLS_AFTER_FAILURE", 0)
     memory = {}
     silent, other = await new_store(sessions=memory), await new_store(sessions=memory)
-    async with one_address(lambda: (silent if silent.gate.is_set() else other).address) as address:
+    async with load_balancer(lambda: (silent if silent.may_proceed.is_set() else other).address) as address:
         with raftkv.connect(address, timeout=WAIT_S) as kv:
             await asyncio.to_thread(warm if is_direct else lambda kv: kv.put("warm", ""), kv)
-            silent.gate.clear()
+            silent.may_proceed.clear()
 
             await asyncio.to_thread(kv.put, "k", "v")
 
@@ -178,7 +178,7 @@ async def test_leases_watches_and_connecting_leave_a_paused_member_behind_one_ad
         paused, other, _ = sorted(cluster.names, key=cluster.leader.__eq__)
         names = itertools.repeat(paused)
         async with (
-            one_address(lambda: cluster.endpoint(next(names))) as address,
+            load_balancer(lambda: cluster.endpoint(next(names))) as address,
             raftkv.aio.connect(address, timeout=1000, limits=limits) as kv,
             kv.watch("k") as watch,
         ):

@@ -255,7 +255,7 @@ async def test_a_retry_after_a_failover_shows_on_the_span_of_its_call(recorded, 
 async def test_a_failed_write_shows_its_outcome(recorded, store):
     async with raftkv.aio.connect(store.address) as kv:
         await kv.put("k", "v")
-        store.gate.clear()
+        store.may_proceed.clear()
         with pytest.raises(raftkv.DeadlineExceeded):
             await kv.put("k", "v", timeout=0.3)
         with pytest.raises(TimeoutError):

@@ -15,7 +15,7 @@ import raftkv.aio
 from raftkv.client.coordination import lease_calls
 from raftkv.client.threads.forwarding import finished
 from raftkv.testing import cluster
-from tests.client.bad_network import network_to
+from tests.client.bad_network import relays_to
 from tests.support import PROGRAM_S, wait_for
 
 pytestmark = pytest.mark.long
@@ -39,7 +39,7 @@ async def enter(block):
 
 
 async def test_waiters_outlast_an_outage_unless_their_time_or_their_lent_lease_ends(kv):
-    with network_to(kv.endpoints) as network, raftkv.connect(network.endpoints) as threads, ExitStack() as held:
+    with relays_to(kv.endpoints) as network, raftkv.connect(network.endpoints) as threads, ExitStack() as held:
         async with raftkv.aio.connect(network.endpoints) as akv:
             for name in "abcd":
                 held.enter_context(kv.lock(f"wait/{name}", ttl=600))
@@ -83,7 +83,7 @@ def test_a_leader_revokes_its_lost_lease_after_the_outage_but_not_before_its_blo
             network.break_connections()
             term.lost.wait(PROGRAM_S)
 
-    with network_to(kv.endpoints) as network, raftkv.connect(network.endpoints, timeout=1) as cut_off:
+    with relays_to(kv.endpoints) as network, raftkv.connect(network.endpoints, timeout=1) as cut_off:
         with suppress(raftkv.LeaseLost), cut_off.leading("open", ttl=TTL_S) as term:
             leases = [kv.require(term.key).lease]
             leader = threading.Thread(target=lead)

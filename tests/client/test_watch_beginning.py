@@ -12,7 +12,7 @@ import pytest
 
 import raftkv
 from raftkv.client.transport.engine import Engine
-from tests.client.bad_network import network_to
+from tests.client.bad_network import relays_to
 from tests.support import PROGRAM_S
 
 pytestmark = pytest.mark.long
@@ -29,7 +29,7 @@ def key():
 @pytest.fixture
 def network(endpoint):
     """A link that is cut."""
-    with network_to([endpoint.removeprefix("http://")]) as network:
+    with relays_to([endpoint.removeprefix("http://")]) as network:
         network.is_cut = True
         yield network
 

@@ -22,7 +22,7 @@ NewStore = Callable[..., Awaitable[FakeStore]]
 @pytest.mark.long
 async def test_cancelling_the_start_of_a_watch_ends_it(store: FakeStore) -> None:
     """A watch that nobody can close would run as long as the client."""
-    store.gate.clear()
+    store.may_proceed.clear()
     async with raftkv.aio.connect(store.address) as kv:
         entering = asyncio.create_task(kv.watch("k", revision=1).__aenter__())
         await eventually(lambda: store.watching == 1)
@@ -35,7 +35,7 @@ async def test_cancelling_the_start_of_a_watch_ends_it(store: FakeStore) -> None
 
 @pytest.mark.long
 async def test_waiting_for_a_watch_ends_at_the_timeout_and_the_watch_continues(store: FakeStore) -> None:
-    store.gate.clear()
+    store.may_proceed.clear()
     async with raftkv.aio.connect(store.address) as kv:
         events = kv.watch("k", revision=1)
         for _ in range(2):
@@ -43,7 +43,7 @@ async def test_waiting_for_a_watch_ends_at_the_timeout_and_the_watch_continues(s
                 await events.next(timeout=0.05)
         await eventually(lambda: store.watching == 1)
 
-        store.gate.set()
+        store.may_proceed.set()
         await events.start()
         with pytest.raises(raftkv.DeadlineExceeded, match=r"no event within 0.05 s$"):
             await events.next(timeout=0.05)
@@ -51,14 +51,14 @@ async def test_waiting_for_a_watch_ends_at_the_timeout_and_the_watch_continues(s
 
 @pytest.mark.long
 async def test_a_watch_that_timed_out_while_starting_still_starts_later(store: FakeStore) -> None:
-    store.gate.clear()
+    store.may_proceed.clear()
     async with raftkv.aio.connect(store.address) as kv:
         events = kv.watch("k", timeout=0.1)
         for _ in range(2):
             with pytest.raises(raftkv.DeadlineExceeded, match="the watch was not created"):
                 await events.next()
 
-        store.gate.set()
+        store.may_proceed.set()
         await eventually(lambda: events.revision == 1)
 
 
@@ -70,7 +70,7 @@ async def test_a_new_watch_avoids_a_server_that_does_not_answer_other_calls(new_
         async with kv.watch("k"):
             if not silent.watching:  # The machine is busy, and the first server was too slow.
                 silent, other = other, silent
-        silent.gate.clear()
+        silent.may_proceed.clear()
         await kv.get("k")
 
         async with kv.watch("k"):
@@ -84,7 +84,7 @@ async def test_closing_observe_ends_its_iteration(store: FakeStore, is_asking: b
         return [leader.key async for leader in leaders]
 
     if is_asking:
-        store.gate.clear()
+        store.may_proceed.clear()
     async with raftkv.aio.connect(store.address) as kv:
         leaders = kv.election("n").observe()
         hearing = asyncio.create_task(hear(leaders))
@@ -101,7 +101,7 @@ async def test_closing_observe_ends_its_iteration(store: FakeStore, is_asking: b
 @pytest.mark.parametrize("is_asking", [True, False], ids=["while it asks", "while it watches"])
 async def test_observe_can_be_closed_from_another_thread(store: FakeStore, is_asking: bool) -> None:
     if is_asking:
-        store.gate.clear()
+        store.may_proceed.clear()
     with raftkv.connect(store.address) as kv:
         leaders = kv.election("n").observe()
         hearing = asyncio.create_task(asyncio.to_thread(list, leaders))
@@ -119,7 +119,7 @@ async def test_closing_follow_ends_its_iteration_during_the_first_read(store: Fa
 
     async with raftkv.aio.connect(store.address) as akv:
         with raftkv.connect(store.address) as kv:
-            store.gate.clear()
+            store.may_proceed.clear()
             async_changes, changes = akv.follow("k"), kv.follow("k")
             hearing = [
                 asyncio.create_task(hear(async_changes)),
@@ -128,7 +128,7 @@ async def test_closing_follow_ends_its_iteration_during_the_first_read(store: Fa
             await eventually(lambda: len(store.batches) == 2)
             await async_changes.close()
             await asyncio.to_thread(changes.close)
-            store.gate.set()
+            store.may_proceed.set()
 
             async with asyncio.timeout(WAIT_S):
                 assert await asyncio.gather(*hearing) == [1, 1]
@@ -138,7 +138,7 @@ async def test_closing_follow_ends_its_iteration_during_the_first_read(store: Fa
 async def test_waiting_for_follow_ends_at_the_timeout_without_reading_again(store: FakeStore) -> None:
     async with raftkv.aio.connect(store.address, timeout=WAIT_S) as akv:
         with raftkv.connect(store.address, timeout=WAIT_S) as kv:
-            store.gate.clear()
+            store.may_proceed.clear()
             async_changes, changes = akv.follow("k"), kv.follow("k")
             for _ in range(3):
                 with pytest.raises(raftkv.DeadlineExceeded, match="not read within"):
@@ -146,7 +146,7 @@ async def test_waiting_for_follow_ends_at_the_timeout_without_reading_again(stor
                 with pytest.raises(raftkv.DeadlineExceeded, match="not read within"):
                     await asyncio.to_thread(changes.next, timeout=0.05)
             await eventually(lambda: len(store.batches) == 2)
-            store.gate.set()
+            store.may_proceed.set()
 
             assert (await async_changes.next()).is_snapshot
             assert (await asyncio.to_thread(changes.next)).is_snapshot
@@ -198,6 +198,6 @@ async def test_a_watch_leaves_a_hung_server_without_other_calls(
     async with raftkv.aio.connect([store.address for store in stores]) as kv, kv.watch("k"):
         await eventually(lambda: any(store.unary > 1 and store.watching for store in stores))
         silent, other = sorted(stores, key=lambda store: store.watching, reverse=True)
-        silent.gate.clear()
+        silent.may_proceed.clear()
 
         await eventually(lambda: (silent.watching, other.watching) == (0, 1))

@@ -16,7 +16,7 @@ from raftkv.client.watches import watch_stream, watch_task
 from raftkv.net.caller import Caller, Timeouts
 from raftkv.pb import paths
 from tests.client.fakes import FakeStore
-from tests.client.limited_streams import limited
+from tests.client.limited_streams import proxy_with_stream_limit
 from tests.support import WAIT_S, eventually
 
 NewStore = Callable[..., Awaitable[FakeStore]]
@@ -32,7 +32,7 @@ async def values(events: raftkv.AsyncWatch, wanted: int) -> list[int]:
 
 @pytest.mark.long
 async def test_hundreds_of_watches_need_one_stream(store: FakeStore) -> None:
-    async with limited(store.address, 2) as proxy, raftkv.aio.connect(proxy.address) as kv:
+    async with proxy_with_stream_limit(store.address, 2) as proxy, raftkv.aio.connect(proxy.address) as kv:
         watches = [kv.watch(f"k{number}", revision=1) for number in range(300)]
         await asyncio.gather(*(events.start() for events in watches))
 
@@ -125,7 +125,7 @@ async def test_a_progress_request_survives_the_server_that_had_it(
     async with raftkv.aio.connect([first.address, second.address]) as kv:
         events = kv.watch("k", revision=1, progress=True)
         await events.start()
-        first.gate.clear()
+        first.may_proceed.clear()
         await events.request_progress()
         await first.stop()
 

@@ -99,7 +99,7 @@ def virtual_environment(folder: Path, requirements: Sequence[str], *, of: str = 
     return python
 
 
-def once(folder: Path, recipe: object, make: Callable[[], None]) -> None:
+def create_once(folder: Path, recipe: object, make: Callable[[], None]) -> None:
     """Create the contents of a folder, unless the same recipe created them before. Other processes that need the folder
     wait.
     """

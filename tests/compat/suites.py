@@ -18,7 +18,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from tests.compat.packages import HOME, FetchError, Package, once, run, unpack, virtual_environment
+from tests.compat.packages import HOME, FetchError, Package, create_once, run, unpack, virtual_environment
 from tests.compat.results import Results, of_junit, of_mocha
 from tests.compat.systems import System
 from tests.compat.tls_front import Certificate, front
@@ -71,7 +71,7 @@ class Suite:
         Raises:
             FetchError: the registry does not have it, its hash is wrong, or npm or openssl is missing.
         """
-        once(self.folder, (self.packages, self.recipe), lambda: self.prepare(self, self.folder))
+        create_once(self.folder, (self.packages, self.recipe), lambda: self.prepare(self, self.folder))
 
     def run(self, system: System, directory: Path, *, leave_out: Sequence[str] = ()) -> Results:
         """Run the suite. Its output stays in the directory.

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.client.in_namespace import NAMESPACE, USER, enter_namespace, restrict
+from tests.client.in_namespace import NAMESPACE, USER, add_namespace_user, enter_namespace
 from tests.docs.ground import OURS, Ground, ground_of
 from tests.docs.page import PRODUCTION, ROOT, TUTORIAL, Block, Page, pages
 from tests.docs.program import deadline, program, surroundings
@@ -107,7 +107,7 @@ def test_the_examples_for_applications_run_in_a_namespace_as_its_user(
 ) -> None:
     def prepare(ground: Ground) -> None:
         endpoint = ground.here("127.0.0.1:2379")
-        restrict(endpoint)
+        add_namespace_user(endpoint)
         enter_namespace(monkeypatch, endpoint)
         module = f"-m raftkv --namespace {NAMESPACE} --user {USER}:{PASSWORD.format(name=USER)}"
         (ground.commands / "raftkv").write_text(OURS.format(python=sys.executable, module=module))

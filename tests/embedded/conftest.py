@@ -80,7 +80,7 @@ def applications() -> Iterator[Applications]:
     started.close()
 
 
-def member_of(home: Path) -> ProcessRef:
+def member_process_in(home: Path) -> ProcessRef:
     """The process of the member in a directory. It may have ended."""
     return ProcessRef.of(int((home / "node/LOCK").read_text()))
 
@@ -91,4 +91,4 @@ def home(tmp_path: Path) -> Iterator[Path]:
     path = tmp_path / "member"
     yield path
     if (path / "node/LOCK").exists():
-        end_all([member_of(path)], grace_s=PROGRAM_S)
+        end_all([member_process_in(path)], grace_s=PROGRAM_S)

@@ -16,7 +16,7 @@ import raftkv
 from raftkv.embedded.directory import Home
 from raftkv.embedded.hanging import Silence, kill_if_ready, mark_ready
 from raftkv.system.process import ProcessRef
-from tests.embedded.conftest import Applications, member_of
+from tests.embedded.conftest import Applications, member_process_in
 from tests.support import PROGRAM_S, wait_for
 
 
@@ -27,7 +27,7 @@ def test_a_member_that_hangs_is_restarted_with_its_data(
 ) -> None:
     with raftkv.member(home, linger=600, timeout=PROGRAM_S) as kv:
         kv.put("mode", "blue")
-        hanging = member_of(home)
+        hanging = member_process_in(home)
         if is_new_worker:
             kv.close()
         monkeypatch.setattr("raftkv.embedded.hanging.SILENCE_S_MAX", 4)

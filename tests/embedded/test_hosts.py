@@ -17,7 +17,7 @@ import pytest
 
 import raftkv
 from raftkv.system.process import end_all
-from tests.embedded.conftest import Application, Applications, member_of
+from tests.embedded.conftest import Application, Applications, member_process_in
 from tests.support import free_port, wait_for
 
 pytestmark = pytest.mark.long
@@ -100,7 +100,7 @@ def test_a_cluster_continues_when_all_hosts_were_killed(three: Hosts) -> None:
     voters = "str(sum(not one.is_learner for one in kv.members()))"
     wait_for(lambda: running[0].ask(voters) == "3", "three voters")
     for number, one in enumerate(running):
-        member_of(three.home(number)).send(signal.SIGKILL)
+        member_process_in(three.home(number)).send(signal.SIGKILL)
         one.kill()
 
     two = [three.start(number) for number in (1, 2)]
@@ -186,7 +186,7 @@ def test_a_host_outside_of_the_list_joins(three: Hosts, tmp_path: Path) -> None:
         assert len(kv.members()) == 4
 
     assert running[0].ask("kv.get('mode').text") == "blue"
-    end_all([member_of(tmp_path / "fourth")], grace_s=10)
+    end_all([member_process_in(tmp_path / "fourth")], grace_s=10)
 
 
 def test_a_store_on_one_host_grows_when_the_application_names_others(three: Hosts) -> None:
@@ -271,7 +271,7 @@ def test_one_of_two_hosts_continues_with_a_tie_breaker(three: Hosts, tmp_path: P
         log = three.home(0) / "member.log"
         wait_for(lambda: f"the tie-breaker record is at {url}" in log.read_text(), "tie-breaker")
         second.kill()
-        member_of(three.home(1)).send(signal.SIGKILL)
+        member_process_in(three.home(1)).send(signal.SIGKILL)
 
         assert first.ask("kv.put('mode', 'blue', timeout=30).revision > 0") == "True"
         assert first.end() == 0

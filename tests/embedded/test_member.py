@@ -15,7 +15,7 @@ import pytest
 
 import raftkv
 from raftkv.embedded.member import own_address
-from tests.embedded.conftest import Applications, member_of
+from tests.embedded.conftest import Applications, member_process_in
 from tests.support import PROGRAM_S, wait_for
 
 WORKER = """
@@ -69,7 +69,7 @@ sys.stdin.readline()
 def test_a_member_keeps_its_data_and_ends_with_its_block(home: Path) -> None:
     with raftkv.member(home, linger=0) as kv:
         kv.put("config/mode", "blue")
-        member = member_of(home)
+        member = member_process_in(home)
 
     assert not member.alive
     with raftkv.member(home, linger=0) as kv:
@@ -82,7 +82,7 @@ async def test_an_asynchronous_application_has_a_member(home: Path) -> None:
         await kv.put("config/mode", "blue")
         assert (await kv.get("config/mode")).text == "blue"
 
-    assert not member_of(home).alive
+    assert not member_process_in(home).alive
 
 
 @pytest.mark.long
@@ -91,12 +91,12 @@ def test_workers_share_a_member_that_outlives_the_one_that_started_it(home: Path
     assert first.line() == "ready"
     others = [applications.start(WORKER, home, 5) for _ in range(2)]
     assert [other.line() for other in others] == ["ready", "ready"]
-    member = member_of(home)
+    member = member_process_in(home)
 
     first.kill()
 
     assert [other.ask() for other in others] == ["1", "2"]
-    assert member_of(home) == member
+    assert member_process_in(home) == member
 
 
 @pytest.mark.long
@@ -104,10 +104,12 @@ def test_a_killed_member_is_started_again_by_one_of_the_workers(home: Path, appl
     workers = [applications.start(WORKER, home, 0) for _ in range(3)]
     assert [worker.line() for worker in workers] == ["ready"] * 3
     assert workers[0].ask() == "1"
-    member = member_of(home)
+    member = member_process_in(home)
 
     member.send(signal.SIGKILL)
-    wait_for(lambda: not member.alive and member_of(home).alive and member_of(home) != member, "new member")
+    wait_for(
+        lambda: not member.alive and member_process_in(home).alive and member_process_in(home) != member, "new member"
+    )
 
     assert [worker.ask() for worker in workers] == ["2", "3", "4"]
 
@@ -116,7 +118,7 @@ def test_a_killed_member_is_started_again_by_one_of_the_workers(home: Path, appl
 def test_a_member_ends_when_its_workers_were_killed(home: Path, applications: Applications) -> None:
     workers = [applications.start(WORKER, home, 1) for _ in range(2)]
     assert [worker.line() for worker in workers] == ["ready"] * 2
-    member = member_of(home)
+    member = member_process_in(home)
 
     for worker in workers:
         worker.kill()
@@ -289,7 +291,7 @@ def test_a_forked_process_keeps_the_member_running(home: Path, applications: App
     application = applications.start(FORKING, home)
     assert application.line() == "the parent has left"
 
-    member_of(home).send(signal.SIGKILL)
+    member_process_in(home).send(signal.SIGKILL)
 
     assert application.ask() == "2"
 
@@ -299,7 +301,7 @@ def test_a_member_that_is_closed_during_a_fork_is_not_started_again(home: Path, 
     application = applications.start(CLOSING_DURING_FORK, home)
 
     assert application.line() == "MainThread"
-    assert not member_of(home).alive
+    assert not member_process_in(home).alive
 
 
 @pytest.mark.long
@@ -307,7 +309,7 @@ def test_after_sigterm_a_member_waits_until_locks_are_released(home: Path, appli
     """Service managers send the signal to all processes at once."""
     worker = applications.start(WORKER, home, 10 * PROGRAM_S)
     assert worker.line() == "ready"
-    member = member_of(home)
+    member = member_process_in(home)
 
     member.send(signal.SIGTERM)
 
@@ -338,7 +340,7 @@ def test_on_other_systems_the_error_names_the_variable_for_a_cluster(
 @pytest.mark.long
 def test_a_forgotten_client_lets_the_member_end(home: Path) -> None:
     clients = [raftkv.member(home, linger=0)]
-    member = member_of(home)
+    member = member_process_in(home)
 
     with pytest.warns(ResourceWarning, match="unclosed"):
         clients.clear()

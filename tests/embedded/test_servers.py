@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.compat.packages import HOME, once, run
-from tests.embedded.conftest import member_of
+from tests.compat.packages import HOME, create_once, run
+from tests.embedded.conftest import member_process_in
 from tests.embedded.test_web_application import EXAMPLE, ask, is_up
 from tests.support import free_port, wait_for
 
@@ -46,7 +46,7 @@ def environment() -> Mapping[str, str]:
     folder = HOME / "web-servers"
     packages = folder / "packages"
     command = [sys.executable, "-m", "pip", "install", "--quiet", "--target", str(packages), *SERVERS]
-    once(folder, SERVERS, lambda: run(command, folder))
+    create_once(folder, SERVERS, lambda: run(command, folder))
     return {**os.environ, "PYTHONPATH": str(packages)}
 
 
@@ -71,14 +71,14 @@ def test_gunicorn_replaces_its_workers_while_their_member_runs_on(
     ) as gunicorn:
         wait_for(lambda: is_up(port), "web application")
         ask(port, "/mode", method="PUT", body=b"blue")
-        member = member_of(home)
+        member = member_process_in(home)
         before = children_of(gunicorn)
 
         gunicorn.send_signal(signal.SIGHUP)
         wait_for(lambda: len(children_of(gunicorn) - before) == 4 and not children_of(gunicorn) & before, "new workers")
 
         assert ask(port, "/mode") == b"blue"  # The new workers have read all settings before their first request.
-        assert member_of(home) == member
+        assert member_process_in(home) == member
         assert member.alive
 
 

@@ -21,7 +21,7 @@ from raftkv.embedded.supervisor import Supervisor
 from raftkv.embedded.upgrading import is_newer
 from raftkv.system.process import ProcessRef
 from raftkv.version import OLDEST_RELEASE, __version__
-from tests.embedded.conftest import Applications, member_of
+from tests.embedded.conftest import Applications, member_process_in
 from tests.embedded.test_member import WORKER
 from tests.support import WAIT_S, wait_for
 
@@ -43,14 +43,17 @@ def worker_of(version: str, tmp_path: Path) -> str:
 def test_a_newer_worker_replaces_the_member_of_an_older_one(home: Path, applications: Applications, older: str) -> None:
     old_worker = applications.start(older, home, 5)
     assert old_worker.line() == "ready"
-    old_member = member_of(home)
+    old_member = member_process_in(home)
 
     new_worker = applications.start(WORKER, home, 5)
     assert new_worker.line() == "ready"
-    wait_for(lambda: not old_member.alive and member_of(home).alive and member_of(home) != old_member, "newer member")
+    wait_for(
+        lambda: not old_member.alive and member_process_in(home).alive and member_process_in(home) != old_member,
+        "newer member",
+    )
 
     assert [old_worker.ask(), new_worker.ask()] == ["1", "2"]
-    assert b"/old" not in Path(f"/proc/{member_of(home).pid}/environ").read_bytes()
+    assert b"/old" not in Path(f"/proc/{member_process_in(home).pid}/environ").read_bytes()
 
 
 def test_the_member_of_an_unsupported_release_keeps_running_and_the_worker_names_the_remedy(
@@ -58,19 +61,19 @@ def test_the_member_of_an_unsupported_release_keeps_running_and_the_worker_names
 ):
     old_worker = applications.start(worker_of("0.13.0", tmp_path), home, 5)
     assert old_worker.line() == "ready"
-    old_member = member_of(home)
+    old_member = member_process_in(home)
 
     with raftkv.member(home) as kv:
         wait_for(lambda: "Deploy raftkv 0.14 first" in caplog.text, "the remedy")
         kv.put("k", "v")
 
-    assert (old_worker.ask(), member_of(home)) == ("1", old_member)
+    assert (old_worker.ask(), member_process_in(home)) == ("1", old_member)
 
 
 def test_an_older_worker_uses_a_newer_member(home: Path, applications: Applications, older: str) -> None:
     new_worker = applications.start(WORKER, home, 5)
     assert new_worker.line() == "ready"
-    member = member_of(home)
+    member = member_process_in(home)
 
     old_worker = applications.start(older, home, 5)
 

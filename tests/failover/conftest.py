@@ -12,7 +12,16 @@ from raftkv.lab.cluster import LocalCluster
 
 Start = Callable[..., LocalCluster]
 
-PATIENT = ("--election-timeout", "1500", "--watchdog-fsync", "0", "--watchdog-apply", "0", "--watchdog-loop", "0")
+LONG_TIMEOUT_FLAGS = (
+    "--election-timeout",
+    "1500",
+    "--watchdog-fsync",
+    "0",
+    "--watchdog-apply",
+    "0",
+    "--watchdog-loop",
+    "0",
+)
 """A long election timeout, for tests that expect no election: a busy host must not cause one."""
 
 

@@ -11,7 +11,7 @@ import pytest
 import raftkv
 from raftkv.errors import DeadlineExceeded, Unavailable
 from raftkv.lab.cluster import probe
-from tests.failover.conftest import PATIENT, Start
+from tests.failover.conftest import LONG_TIMEOUT_FLAGS, Start
 from tests.failover.load import load, write
 from tests.support import wait_for
 
@@ -29,7 +29,7 @@ def test_no_write_is_lost_when_the_leader_is_killed_three_times(start_cluster: S
 
 @pytest.mark.long
 def test_writes_continue_without_a_pause_when_a_follower_is_killed(start_cluster: Start) -> None:
-    cluster = start_cluster(*PATIENT)
+    cluster = start_cluster(*LONG_TIMEOUT_FLAGS)
     with load(cluster) as traffic:
         leader = cluster.wait_for_leader()
         follower = next(name for name in cluster.names if name != leader)

@@ -12,7 +12,7 @@ import pytest
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.drill.faults import move_leader
 from raftkv.lab.drill.target import discover
-from tests.failover.conftest import PATIENT
+from tests.failover.conftest import LONG_TIMEOUT_FLAGS
 from tests.failover.load import load, write
 from tests.support import wait_for
 
@@ -22,7 +22,7 @@ RAFTKV = [sys.executable, "-m", "raftkv"]
 
 
 def test_leadership_returns_to_the_preferred_member_after_a_drill_and_no_request_fails():
-    with LocalCluster.temporary(nodes=3, proxy=False, flags=PATIENT) as cluster:
+    with LocalCluster.temporary(nodes=3, proxy=False, flags=LONG_TIMEOUT_FLAGS) as cluster:
         cluster.use_command("n2", [*RAFTKV, "serve", "--leader-priority=7"])
         cluster.up()
         target = discover(list(cluster.endpoints.values()))

@@ -11,7 +11,7 @@ import pytest
 import raftkv
 from raftkv.errors import RequestError
 from raftkv.lab.cluster import SERVE, LocalCluster
-from tests.failover.conftest import PATIENT, Start
+from tests.failover.conftest import LONG_TIMEOUT_FLAGS, Start
 from tests.failover.load import REQUEST_S, answer_of, load, term_of, write
 from tests.support import wait_for
 
@@ -53,7 +53,7 @@ def test_a_cut_off_follower_neither_raises_the_term_nor_causes_an_election(start
     """PreVote (Raft dissertation, section 9.6): a node first asks whether it could win, and does not change its
     term.
     """
-    cluster = start_cluster(*PATIENT, proxy=True)
+    cluster = start_cluster(*LONG_TIMEOUT_FLAGS, proxy=True)
     with load(cluster) as traffic:
         leader = cluster.wait_for_leader()
         follower = next(name for name in cluster.names if name != leader)
@@ -71,7 +71,7 @@ def test_a_cut_off_follower_neither_raises_the_term_nor_causes_an_election(start
 @pytest.mark.parametrize("hears", [True, False])
 def test_a_one_way_partition_of_the_leader_causes_exactly_one_election(start_cluster: Start, hears: bool) -> None:
     """A leader must reach a quorum in both directions."""
-    cluster = start_cluster(*PATIENT, proxy=True)
+    cluster = start_cluster(*LONG_TIMEOUT_FLAGS, proxy=True)
     with load(cluster) as traffic:
         leader = cluster.wait_for_leader()
         others = [name for name in cluster.names if name != leader]
@@ -95,7 +95,7 @@ def test_a_leader_cut_off_from_one_of_two_followers_stays_leader(start_cluster: 
     """The other follower is connected to both and keeps its leader. Without its priority, the leader would hand over
     to that follower if the cut lasts.
     """
-    cluster = start_cluster(*PATIENT, proxy=True)
+    cluster = start_cluster(*LONG_TIMEOUT_FLAGS, proxy=True)
     cluster.use_command("n1", [*SERVE, "--leader-priority=1"])
     cluster.restart("n1")
     with raftkv.connect(list(cluster.endpoints.values()), timeout=REQUEST_S) as kv:

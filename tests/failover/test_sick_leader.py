@@ -11,7 +11,7 @@ import pytest
 
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb.drill_pb2 import BreakRequest, BreakResponse, Fault, HealRequest, HealResponse
-from tests.failover.conftest import PATIENT, Start
+from tests.failover.conftest import LONG_TIMEOUT_FLAGS, Start
 from tests.failover.load import load, term_of, write
 from tests.support import wait_for
 
@@ -53,7 +53,7 @@ def test_a_leader_with_a_hung_disk_transfers_leadership_and_becomes_a_follower(s
 
 
 def test_a_follower_with_a_hung_disk_causes_no_election(start_cluster: Start) -> None:
-    cluster = start_cluster("--enable-drills", *PATIENT)
+    cluster = start_cluster("--enable-drills", *LONG_TIMEOUT_FLAGS)
     with load(cluster) as traffic:
         leader = cluster.wait_for_leader()
         term = term_of(cluster, leader)

@@ -20,7 +20,7 @@ from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
-KEEPING = ("--voters", "3", "--replace-after", "2s")
+REPLACE_VOTERS_FLAGS = ("--voters", "3", "--replace-after", "2s")
 
 
 def voters(cluster: LocalCluster) -> set[str]:
@@ -28,7 +28,9 @@ def voters(cluster: LocalCluster) -> set[str]:
 
 
 def test_three_voters_with_two_spares_survive_three_members_that_die_one_after_another(tmp_path: Path) -> None:
-    with LocalCluster.create(tmp_path / "cluster", nodes=5, proxy=False, flags=KEEPING, with_reaper=True) as cluster:
+    with LocalCluster.create(
+        tmp_path / "cluster", nodes=5, proxy=False, flags=REPLACE_VOTERS_FLAGS, with_reaper=True
+    ) as cluster:
         cluster.up()
         wait_for(lambda: len(voters(cluster)) == 3, "two of five become spares")
         dead: list[str] = []
@@ -43,7 +45,9 @@ def test_three_voters_with_two_spares_survive_three_members_that_die_one_after_a
 
 
 def test_doctor_says_which_spare_has_replaced_a_dead_voter(tmp_path: Path) -> None:
-    with LocalCluster.create(tmp_path / "cluster", nodes=4, proxy=False, flags=KEEPING, with_reaper=True) as cluster:
+    with LocalCluster.create(
+        tmp_path / "cluster", nodes=4, proxy=False, flags=REPLACE_VOTERS_FLAGS, with_reaper=True
+    ) as cluster:
         cluster.up()
         wait_for(lambda: len(voters(cluster)) == 3, "one of four becomes a spare")
         (spare,) = set(cluster.names) - voters(cluster)

@@ -11,7 +11,7 @@ import pytest
 import raftkv
 from raftkv.errors import ResourceExhausted
 from raftkv.lab.cluster import LocalCluster
-from tests.failover.conftest import PATIENT
+from tests.failover.conftest import LONG_TIMEOUT_FLAGS
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -42,7 +42,7 @@ def limit_memory(process: Path, limit: str) -> Path:
 
 @pytest.fixture
 def cluster() -> Iterator[LocalCluster]:
-    with LocalCluster.temporary(nodes=3, proxy=False, flags=PATIENT) as made:
+    with LocalCluster.temporary(nodes=3, proxy=False, flags=LONG_TIMEOUT_FLAGS) as made:
         yield made
 
 

@@ -24,8 +24,8 @@ from raftkv.server.services.maintenance import MaintenanceService
 from raftkv.server.tie_breakers import Credentials
 from raftkv.state.auth import THE_NODE, Caller, UserTable
 from raftkv.state.auth.caller import ALWAYS_VALID
-from tests.node.support import TIMEOUT_S, cluster, commands, settled
-from tests.state.auth.support import change, switching_on
+from tests.node.support import TIMEOUT_S, cluster, commands, run_pending_callbacks
+from tests.state.auth.support import change, changes_enabling_auth
 from tests.support import eventually
 
 ADMIN = Caller("admin", ALWAYS_VALID)
@@ -43,7 +43,7 @@ async def members(tmp_path):
     """Three members that have applied an administrator. Member 1 leads."""
     async with cluster(tmp_path) as members:
         admin = [change("user_add", name="admin"), change("user_grant_role", user="admin", role="root")]
-        await apply(members[1], *admin, *switching_on())
+        await apply(members[1], *admin, *changes_enabling_auth())
         await eventually(lambda: all(one.machine.records.users.is_on for one in members.values()))
         yield members
 
@@ -90,7 +90,7 @@ async def test_a_new_method_runs_only_after_a_lagging_member_has_the_latest_user
     late.applier.is_held = True
     await apply(members[1], DELETION if is_deleted else change("role_add", name="other"))
     call = asyncio.create_task(rpc_of(late, paths.HASH, serve).unary(b"", AdminsCall()))
-    await settled()
+    await run_pending_callbacks()
     assert not calls
     late.applier.release()
 
@@ -198,7 +198,7 @@ async def test_the_leader_moves_only_after_it_has_applied_the_changes_of_users_i
     await apply(members[2], DELETION)
     rpc = rpc_of(members[1], paths.MOVE_LEADER, MaintenanceService(members[1].node, tmp_path).move_leader)
     moving = asyncio.create_task(rpc.unary(rpc_pb2.MoveLeaderRequest(targetID=2).SerializeToString(), AdminsCall()))
-    await settled()
+    await run_pending_callbacks()
 
     members[1].applier.release()
 
@@ -224,7 +224,7 @@ async def test_a_member_is_blank_while_auth_enable_is_only_in_its_log(tmp_path, 
     async with cluster(tmp_path) as members:
         late = members[2]
         late.applier.is_held = True
-        await apply(members[1], *switching_on()[: 3 if is_enabled else 2])
+        await apply(members[1], *changes_enabling_auth()[: 3 if is_enabled else 2])
         await eventually(lambda: late.raft.last_index == members[1].raft.last_index and late.raft.commit_index)
 
         blank = BlankMember(late.node, lambda: late.machine.records.users, list)
@@ -262,7 +262,7 @@ async def test_a_watch_that_began_at_a_blank_member_continues_only_in_a_cluster_
         blank.is_blank = True
 
         async def serve(_requests, call, _context):
-            await apply(members[1], *switching_on()[: 3 if has_users else 2])
+            await apply(members[1], *changes_enabling_auth()[: 3 if has_users else 2])
             await blank.catch_up(timeout_s=TIMEOUT_S)
             await call.write(b"an old event")
 

@@ -17,8 +17,8 @@ from tests.guards.encodings import Dialect
 from tests.guards.installation import AUTH, KEY, LEASE, SECRET
 from tests.guards.requests import harmless_fields
 from tests.guards.routes import JSON_ROUTES, METHODS, as_json, by_grpc
-from tests.server.process import READY, servers_in
-from tests.state.auth.signing_in import BOTH, Side
+from tests.server.process import READY_LOG_LINE, servers_in
+from tests.state.auth.signing_in import READ_WRITE, ServerWithUsers
 
 OWN_KEYS = (b"bob/", b"bob/a", b"bob/b", b"bob/c/", b"bob0")
 OTHER_KEYS = (b"", b"\0", KEY, b"root0", b"z")
@@ -127,14 +127,14 @@ class Twin:
     """A node with a secret, and a user who may use only the prefix `bob/`."""
 
     def __init__(self, serving):
-        serving.wait_for(READY)
+        serving.wait_for(READY_LOG_LINE)
         self.serving = serving
-        self.side = side = Side(serving.endpoint)
+        self.side = side = ServerWithUsers(serving.endpoint)
         side.call("etcdserverpb.Lease", "LeaseGrant", ID=LEASE, TTL=3600)
         side.call("etcdserverpb.KV", "Put", key=KEY, value=SECRET.encode(), lease=LEASE)
-        side.add_role("bob", (b"bob/", b"bob0", BOTH))
+        side.add_role("bob", (b"bob/", b"bob0", READ_WRITE))
         side.add_user("bob", "bob")
-        side.switch_on()
+        side.enable_auth()
         side.sign_in("bob")
 
     def send(self, route, path, request, user):

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import raftkv
-from tests.server.process import READY, Servers, Serving
+from tests.server.process import READY_LOG_LINE, ServerProcess, Servers
 from tests.support import copy_data_dir, wait_for
 
 NUMBERS = (1, 2, 3, 4)
@@ -22,7 +22,7 @@ class Hosts:
     def __init__(self, servers: Servers) -> None:
         self.servers = servers
         self.directory = servers.directory
-        self.nodes: dict[int, Serving] = {}
+        self.nodes: dict[int, ServerProcess] = {}
         self.client_urls, self.peer_urls = (
             {number: f"http://127.0.0.1:{port}" for number, port in zip(NUMBERS, servers.ports(4), strict=True)}
             for _ in range(2)
@@ -54,7 +54,9 @@ class Hosts:
         for number in (numbers,) if isinstance(numbers, int) else numbers:
             wait_for(lambda number=number: self.is_healthy(number, probe))
             if probe == "health":
-                self.nodes[number].wait_for(READY)  # A new cluster is healthy just before it has raised its version.
+                self.nodes[number].wait_for(
+                    READY_LOG_LINE
+                )  # A new cluster is healthy just before it has raised its version.
 
     def is_healthy(self, number: int, probe: str = "health") -> bool:
         assert self.nodes[number].is_alive, self.nodes[number].lines[-5:]

@@ -27,7 +27,7 @@ from raftkv.pb import paths
 from raftkv.version import CLUSTER_VERSION
 from tests.backup.world import backing_up, caller_at, wait_restored
 from tests.backup.world import raftkv as command
-from tests.server.process import READY, WAIT_S, servers_in
+from tests.server.process import READY_LOG_LINE, WAIT_S, servers_in
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -55,7 +55,7 @@ class Store:
         self.node = self.servers.run(
             *("--name", "n1", "--data-dir", "n1", "--listen-peer-urls", self.peer, "--listen-client-urls", urls, *flags)
         )
-        self.node.wait_for(READY)
+        self.node.wait_for(READY_LOG_LINE)
 
     def client(self, endpoint=""):
         return self.stack.enter_context(raftkv.connect(endpoint or self.first, timeout=WAIT_S))
@@ -488,7 +488,7 @@ def test_no_revision_repeats_and_a_member_that_joins_later_agrees(store, way):
         kv.get("other", revision=last_revision)
     application = Application(kv, "a")
     urls = ("--listen-client-urls", client, "--listen-peer-urls", peer)
-    store.servers.run("--name", "n2", "--data-dir", "n2", "--join", store.first, *urls).wait_for(READY)
+    store.servers.run("--name", "n2", "--data-dir", "n2", "--join", store.first, *urls).wait_for(READY_LOG_LINE)
     revision = store.client(client).put("a/key", "new").revision
     assert revision > last_revision
     assert store.client(client).get("other", revision=saved_revision - 1).text == "1"

@@ -9,7 +9,7 @@ from __future__ import annotations
 import pytest
 
 import raftkv
-from tests.failover.conftest import PATIENT
+from tests.failover.conftest import LONG_TIMEOUT_FLAGS
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.long
 
 def copy_that_can_take_over(hosts):
     """Start a pair, and copy the disk of n2. After another election, the tie-breaker would refuse this copy."""
-    hosts.up((1, 2), *hosts.pair, *PATIENT)
+    hosts.up((1, 2), *hosts.pair, *LONG_TIMEOUT_FLAGS)
     hosts.wait_for_pair()
     hosts.put(1, "stock", "100")
     return hosts.copy(2)

@@ -15,7 +15,7 @@ from typing import Any, Self
 
 from raftkv.lab.cluster.ports import hold_ports, port_of
 from tests.certificate_files import Authority
-from tests.compat.packages import HOME, once, run
+from tests.compat.packages import HOME, create_once, run
 from tests.support import wait_for
 
 PACKAGE = "kubernetes-server=1.34.3"
@@ -46,7 +46,7 @@ def install(package: str = PACKAGE, programs: Sequence[str] = PROGRAMS, *, folde
     folder = HOME / folder_name
     environment = folder / "environment"
     command = ["micromamba", "create", "-y", "-q", "-p", str(environment), "-c", "conda-forge", package]
-    once(folder, package, lambda: run(command, folder))
+    create_once(folder, package, lambda: run(command, folder))
     return environment / "bin"
 
 

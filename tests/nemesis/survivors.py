@@ -42,7 +42,7 @@ _numbers = itertools.count()
 
 
 @dataclass(frozen=True)
-class Fire:
+class RoundFaults:
     """The names of a round's faults; empty: none. With `restarts`, a follower restarts after the name servers fail."""
 
     members: str
@@ -52,9 +52,9 @@ class Fire:
     restarts: bool = False
 
 
-def draw_fire(rng: random.Random) -> Fire:
+def draw_fire(rng: random.Random) -> RoundFaults:
     around = [rng.choice(["", *faults]) for faults in (NAME_FAULTS, LOG_FAULTS, CERTIFICATE_FAULTS)]
-    return Fire(rng.choice(FAULTS), *around, restarts=rng.random() < 0.3)
+    return RoundFaults(rng.choice(FAULTS), *around, restarts=rng.random() < 0.3)
 
 
 class Holder:
@@ -103,7 +103,7 @@ def _holders(site: Site, resolver: Resolver, prefix: str) -> Iterator[list[Holde
 
 
 @contextmanager
-def _broken_files(site: Site, fire: Fire) -> Iterator[None]:
+def _broken_files(site: Site, fire: RoundFaults) -> Iterator[None]:
     directory, names = site.cluster.directory, site.cluster.names
     with ExitStack() as faults:
         for name in names if fire.logs else ():
@@ -118,7 +118,9 @@ def _revisions_at(site: Site, name: str, prefix: str) -> dict[bytes, int]:
         return {item.key: item.create_revision for item in kv.range(prefix=prefix)}
 
 
-def play(site: Site, resolver: Resolver, fire: Fire, rng: random.Random, pause_max_s: float = PAUSE_MAX_S) -> float:
+def play(
+    site: Site, resolver: Resolver, fire: RoundFaults, rng: random.Random, pause_max_s: float = PAUSE_MAX_S
+) -> float:
     """Run a round, and return the longest pause of a client's writes. Raises Violation, or the error of a step."""
     cluster, nemesis = site.cluster, Nemesis(site.cluster, rng)
     prefix = f"shop/{next(_numbers)}/"

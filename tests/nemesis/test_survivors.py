@@ -12,7 +12,7 @@ from unittest.mock import patch
 import pytest
 
 from tests.nemesis.surroundings import DOMAIN, named_endpoints, named_site
-from tests.nemesis.survivors import TTL_S, Fire, play
+from tests.nemesis.survivors import TTL_S, RoundFaults, play
 from tests.rigs.resolver import with_resolver
 from tests.sim.checkers import Violation
 
@@ -20,8 +20,8 @@ from tests.sim.checkers import Violation
 @pytest.mark.parametrize(
     "fire",
     [
-        Fire("pause-leader", "silent", "blocked", "blocked", restarts=True),
-        pytest.param(Fire("kill-leader", "servfail", "hanging", "hanging"), marks=pytest.mark.before_release),
+        RoundFaults("pause-leader", "silent", "blocked", "blocked", restarts=True),
+        pytest.param(RoundFaults("kill-leader", "servfail", "hanging", "hanging"), marks=pytest.mark.before_release),
     ],
 )
 @with_resolver()
@@ -46,4 +46,4 @@ def test_the_nemesis_notices_clients_that_cannot_find_the_survivors(resolver, tm
         named_site(resolver, tmp_path) as site,
         pytest.raises(Violation, match=r"no lock is lost|writes continue"),
     ):
-        play(site, resolver, Fire("kill-leader"), random.Random(1))
+        play(site, resolver, RoundFaults("kill-leader"), random.Random(1))

@@ -16,11 +16,11 @@ from raftkv.lab.cluster.ports import hold_ports, port_of
 from raftkv.net import caller, endpoint_race
 from raftkv.net.caller import Caller, NoConnection, Timeouts
 from raftkv.pb import paths
-from tests.cli.test_rpc import fine, refusing, serving
+from tests.cli.test_rpc import refusing, respond_normally, serving
 from tests.cli.test_silent_endpoints import SILENT, balancer
 from tests.support import WAIT_S, wait_for
 
-PATIENT = Timeouts(call_s=WAIT_S, dial_s=WAIT_S)
+LONG_TIMEOUTS = Timeouts(call_s=WAIT_S, dial_s=WAIT_S)
 
 
 @pytest.mark.parametrize("path", [paths.RANGE, paths.PUT])
@@ -69,7 +69,11 @@ def test_silent_endpoints_are_not_dialed_again_after_the_dial_timeout():
 
 @pytest.mark.long
 def test_a_silent_first_endpoint_is_overtaken_and_then_comes_last():
-    with balancer(SILENT) as (silent, _), serving(fine) as member, Caller([silent, member.endpoint], PATIENT) as one:
+    with (
+        balancer(SILENT) as (silent, _),
+        serving(respond_normally) as member,
+        Caller([silent, member.endpoint], LONG_TIMEOUTS) as one,
+    ):
         one.call(paths.PUT)
 
         assert (member.calls, one.in_turn()) == ([paths.PUT], [member.endpoint, silent])
@@ -91,7 +95,7 @@ def test_a_slow_read_or_login_keeps_its_time_while_the_next_endpoint_is_asked(pa
         holders = [stack.enter_context(holder) for holder in hold_ports(28)]
         endpoints = [first.endpoint, second.endpoint, *(f"127.0.0.1:{port_of(holder)}" for holder in holders)]
 
-        stack.enter_context(Caller(endpoints, PATIENT, login=login)).call(path)
+        stack.enter_context(Caller(endpoints, LONG_TIMEOUTS, login=login)).call(path)
 
     assert first.calls == ([paths.AUTHENTICATE, path] if login else [path])
     assert second.calls == first.calls[:1]
@@ -101,7 +105,7 @@ def test_a_slow_read_or_login_keeps_its_time_while_the_next_endpoint_is_asked(pa
 def test_a_slow_write_is_not_sent_to_the_next_endpoint():
     with (
         serving(lambda context: time.sleep(context.time_remaining() + 0.1)) as first,
-        serving(fine) as second,
+        serving(respond_normally) as second,
         Caller([first.endpoint, second.endpoint], Timeouts(call_s=3, dial_s=3)) as one,
         pytest.raises(DeadlineExceeded, match="may have been applied"),
     ):
@@ -115,7 +119,7 @@ def test_a_refusing_endpoint_is_asked_again_while_another_one_is_silent():
     with serving(refusing(grpc.StatusCode.UNAVAILABLE, "etcdserver: no leader")) as member:
         refuse = member.behave
         member.behave = lambda context: len(member.calls) > 3 or refuse(context)
-        with balancer(SILENT) as (silent, dials), Caller([silent, member.endpoint], PATIENT) as one:
+        with balancer(SILENT) as (silent, dials), Caller([silent, member.endpoint], LONG_TIMEOUTS) as one:
             one.call(paths.RANGE)
             wait_for(lambda: dials)
 

@@ -20,12 +20,12 @@ import raftkv
 from raftkv.net import lookup
 from raftkv.net.connecting import resolved
 from raftkv.net.lookup import known_addresses, name_of, prefetch_addresses, remembered_names
-from tests.client.bad_network import network_to
+from tests.client.bad_network import relays_to
 from tests.rigs.resolver import with_resolver
 from tests.server.process import servers_in
 from tests.support import WAIT_S, wait_for
 
-ENDLESS = "timeout:30 attempts:5"
+ENDLESS_RESOLVER_OPTIONS = "timeout:30 attempts:5"
 """With these options, whatever waits for a silent name server misses its deadline."""
 
 
@@ -43,7 +43,7 @@ def is_unknown(host):
     return False
 
 
-@with_resolver(options=ENDLESS)
+@with_resolver(options=ENDLESS_RESOLVER_OPTIONS)
 def test_the_last_answer_is_used_and_reported_only_while_the_name_servers_fail(resolver):
     resolver.records["a.test"] = "127.0.0.2"
     for mode in ("servfail", "refused", "silent"):
@@ -85,7 +85,7 @@ def test_a_source_after_dns_does_not_make_a_failure_look_like_a_deleted_name(res
     wait_for(lambda: is_unknown("a.test"))
 
 
-@with_resolver(options=ENDLESS)
+@with_resolver(options=ENDLESS_RESOLVER_OPTIONS)
 def test_a_client_under_uvloop_fails_over_to_a_moved_host_without_name_servers(resolver, tmp_path):
     from raftkv.client.transport import pool
 
@@ -105,12 +105,12 @@ def test_a_client_under_uvloop_fails_over_to_a_moved_host_without_name_servers(r
 
     with servers_in(tmp_path) as servers:
         server = servers.start().ready()
-        with network_to([server.endpoint]) as network:
+        with relays_to([server.endpoint]) as network:
             has_succeeded = uvloop.new_event_loop().run_until_complete(fail_over(network, server.client_port))
     os._exit(0 if has_succeeded else 1)  # An orderly exit would wait for the program's own lookups.
 
 
-@with_resolver(options=ENDLESS)
+@with_resolver(options=ENDLESS_RESOLVER_OPTIONS)
 def test_a_new_client_waits_for_a_slow_name_server_but_not_for_a_silent_one(resolver, tmp_path):
     """The remembered address could be that of a cluster which is retired, but still runs."""
     resolver.records["a.test"] = "127.0.0.9"
@@ -131,7 +131,7 @@ def test_a_new_client_waits_for_a_slow_name_server_but_not_for_a_silent_one(reso
             assert kv.get("k").value == b"moved"
 
 
-@with_resolver(options=ENDLESS)
+@with_resolver(options=ENDLESS_RESOLVER_OPTIONS)
 def test_a_fork_does_not_wait_for_a_silent_name_and_the_child_can_look_up_names(resolver):
     resolver.records.update({"known.test": "127.0.0.2", "new.test": "127.0.0.3"})
     address("known.test")
@@ -147,7 +147,7 @@ def test_a_fork_does_not_wait_for_a_silent_name_and_the_child_can_look_up_names(
         assert os.waitpid(child, 0)[1] == 0
 
 
-@with_resolver(options=ENDLESS)
+@with_resolver(options=ENDLESS_RESOLVER_OPTIONS)
 def test_s3_is_reached_on_a_new_connection_without_name_servers(resolver):
     from http.server import BaseHTTPRequestHandler, HTTPServer
 

@@ -48,9 +48,9 @@ from tests.support import eventually
 
 INCARNATION = 5
 TIMEOUT_S = 20.0
-STILL = NodeConfig(tick_s=3600.0)
+NO_TICKS_CONFIG = NodeConfig(tick_s=3600.0)
 """Time stands still: what happens is what a test makes happen."""
-TICKING = NodeConfig(tick_s=0.005, repropose_ticks=40)
+FAST_TICKS_CONFIG = NodeConfig(tick_s=0.005, repropose_ticks=40)
 
 
 def commands(*several: store_pb2.Command) -> bytes:
@@ -283,7 +283,7 @@ class Member:
         *,
         network: Network | None = None,
         voters: Iterable[int] = (1,),
-        config: NodeConfig = STILL,
+        config: NodeConfig = NO_TICKS_CONFIG,
         is_threaded: bool = False,
         record: TieBreakerPort | None = None,
         cluster_version: int = CLUSTER_VERSION_MIN,
@@ -348,7 +348,7 @@ class Member:
 
     async def close(self) -> None:
         self.node.stop()
-        await settled()
+        await run_pending_callbacks()
         if isinstance(self.applier, Applier):
             await closed(self.applier)
         else:
@@ -383,7 +383,7 @@ async def closed(applier: Applier) -> None:
     await eventually(lambda: not thread.is_alive())
 
 
-async def settled() -> None:
+async def run_pending_callbacks() -> None:
     """Everything posted so far, and what it led to, has been handled: nothing that needs no clock and no thread is left."""
     for _ in range(20):
         await asyncio.sleep(0)
@@ -401,7 +401,7 @@ async def member(path: Path, node: int = 1, **options: Any) -> AsyncIterator[Mem
 
 @asynccontextmanager
 async def cluster(
-    path: Path, *, voters: Sequence[int] = (1, 2, 3), config: NodeConfig = TICKING, **options: Any
+    path: Path, *, voters: Sequence[int] = (1, 2, 3), config: NodeConfig = FAST_TICKS_CONFIG, **options: Any
 ) -> AsyncIterator[dict[int, Member]]:
     """Three members, or other voters; 1 leads."""
     network = Network()
@@ -433,7 +433,7 @@ async def outcome_of(waiting: asyncio.Task[Any]) -> Outcome:
     return raised.value.outcome
 
 
-class Complaints:
+class AsyncioErrorReports:
     """What asyncio would report of futures whose failure nobody looked at."""
 
     def __init__(self) -> None:
@@ -441,7 +441,7 @@ class Complaints:
         asyncio.get_running_loop().set_exception_handler(lambda loop, context: self.seen.append(context))
 
 
-def peers_after(*events, now_s=0.0):
+def peer_table_after(*events, now_s=0.0):
     peers = PeerTable()
     for event in events:
         peers.handle(event, now_s)

@@ -30,7 +30,7 @@ class Sent:
         raise AssertionError("no peers are named here")
 
 
-def news(receiver: int, commit_index: int, *, is_notice: bool = True) -> AppendRequest:
+def commit_notice(receiver: int, commit_index: int, *, is_notice: bool = True) -> AppendRequest:
     return AppendRequest(
         sender=1, receiver=receiver, term=1, prev_index=9, prev_term=1, commit_index=commit_index, is_notice=is_notice
     )
@@ -40,22 +40,22 @@ async def test_only_the_last_commit_index_is_sent() -> None:
     sent = Sent()
     way = CommitNotifier(sent)
 
-    way.send([news(2, 5), news(3, 5)])
-    way.send([news(2, 6)])
+    way.send([commit_notice(2, 5), commit_notice(3, 5)])
+    way.send([commit_notice(2, 6)])
     assert sent.messages == []
 
     await eventually(lambda: sent.messages)
-    assert sent.messages == [news(2, 6), news(3, 5)]
+    assert sent.messages == [commit_notice(2, 6), commit_notice(3, 5)]
 
 
 async def test_a_follower_that_requests_a_read_gets_its_delayed_commit_index_at_once() -> None:
     sent = Sent()
     way = CommitNotifier(sent)
-    way.send([news(2, 5), news(3, 5)])
+    way.send([commit_notice(2, 5), commit_notice(3, 5)])
 
     way.forwarded_by(3)
 
-    assert sent.messages == [news(3, 5)]
+    assert sent.messages == [commit_notice(3, 5)]
 
 
 @pytest.mark.long
@@ -64,11 +64,11 @@ async def test_an_append_replaces_a_waiting_commit_index(monkeypatch: pytest.Mon
     sent = Sent()
     way = CommitNotifier(sent)
 
-    way.send([news(2, 5)])
-    way.send([news(2, 6, is_notice=False)])
+    way.send([commit_notice(2, 5)])
+    way.send([commit_notice(2, 6, is_notice=False)])
     await asyncio.sleep(0.03)
 
-    assert sent.messages == [news(2, 6, is_notice=False)]
+    assert sent.messages == [commit_notice(2, 6, is_notice=False)]
 
 
 async def test_other_messages_are_sent_at_once() -> None:
@@ -87,10 +87,10 @@ async def test_a_follower_with_clients_gets_commit_indexes_without_a_timer(monke
     way = CommitNotifier(sent)
     way.forwarded_by(3)
 
-    way.send([news(2, 5), news(3, 5)])
+    way.send([commit_notice(2, 5), commit_notice(3, 5)])
     await asyncio.sleep(0)
 
-    assert sent.messages == [news(3, 5)]
+    assert sent.messages == [commit_notice(3, 5)]
     way.stop()
 
 
@@ -100,7 +100,7 @@ async def test_a_follower_gets_commit_indexes_at_once_until_its_proposal_is_comm
     way.forwarded_by(3, proposed_index=6)
 
     for index in (5, 6, 7):
-        way.send([news(2, index), news(3, index)])
+        way.send([commit_notice(2, index), commit_notice(3, index)])
 
-    assert sent.messages == [news(3, 5), news(3, 6)]
+    assert sent.messages == [commit_notice(3, 5), commit_notice(3, 6)]
     way.stop()

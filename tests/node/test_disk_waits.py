@@ -14,7 +14,7 @@ from raftkv.node.requests.reads import Read, Reply, run_jobs
 from raftkv.state.mvcc import disk_waits
 from raftkv.state.mvcc.history import ChangeReader
 from raftkv.state.mvcc.store import Store
-from tests.state.machine.support import US, Clock, apply, batch, open_machine, put
+from tests.state.machine.support import OWN_PROPOSER, Clock, apply, batch, open_machine, put
 from tests.state.machine.test_small_work import raise_version
 
 KEYS = [b"%02d" % number for number in range(40)]
@@ -40,7 +40,7 @@ class Host:
             return value(store, packed)
 
         monkeypatch.setattr(Store, "value", slow_value)
-        self.queue = ApplyQueue(self.machine, self.events.append, wanted=US, clock=self.clock)
+        self.queue = ApplyQueue(self.machine, self.events.append, wanted=OWN_PROPOSER, clock=self.clock)
         self.queue.pause()
 
     def give(self, *commands):

@@ -8,7 +8,7 @@ import pytest
 from raftkv.node.leader_entry import LeaderEntry
 from raftkv.raft import ProposalDropped, Raft
 from raftkv.version import CLUSTER_VERSION_MIN
-from tests.node.support import STILL, TICKING, cluster, member, settled, submitted
+from tests.node.support import FAST_TICKS_CONFIG, NO_TICKS_CONFIG, cluster, member, run_pending_callbacks, submitted
 from tests.support import eventually
 
 
@@ -17,7 +17,7 @@ def kinds(this):
 
 
 async def test_the_raise_comes_before_a_write_that_has_waited_for_the_election(tmp_path):
-    async with member(tmp_path, config=STILL, cluster_version=1) as only:
+    async with member(tmp_path, config=NO_TICKS_CONFIG, cluster_version=1) as only:
         write = submitted(only, b"k" * 1000)  # Version 1 would refuse so long a key.
         only.campaign()
 
@@ -48,9 +48,9 @@ async def test_a_dropped_raise_is_repeated_and_no_write_overtakes_it(tmp_path, m
             append(entry, command)
 
     monkeypatch.setattr(LeaderEntry, "append", append_but_dropped)
-    async with cluster(tmp_path, config=TICKING, cluster_version=1) as members:
+    async with cluster(tmp_path, config=FAST_TICKS_CONFIG, cluster_version=1) as members:
         write = submitted(members[writer], b"k")
-        await settled()
+        await run_pending_callbacks()
         drops.clear()
         await eventually(lambda: len(drops) > 10)
         assert kinds(members[1]) == []

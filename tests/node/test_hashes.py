@@ -22,7 +22,7 @@ from raftkv.errors import (
 )
 from raftkv.node.hashes import Hashes
 from raftkv.state.mvcc.hashing import StateHash
-from tests.node.support import TIMEOUT_S, settled
+from tests.node.support import TIMEOUT_S, run_pending_callbacks
 from tests.support import moved_clock
 
 
@@ -31,7 +31,7 @@ class State:
 
     def __init__(self) -> None:
         self.writes = 0
-        self.gate = threading.Event()
+        self.may_proceed = threading.Event()
         self.views: list[int] = []
         """The revisions asked for, of each view that was taken."""
         self.error: RequestError | None = None
@@ -44,7 +44,7 @@ class State:
         number = self.writes
 
         def compute() -> StateHash:
-            assert self.gate.wait(TIMEOUT_S)
+            assert self.may_proceed.wait(TIMEOUT_S)
             if self.damage:
                 raise self.damage
             return StateHash(number, 0, revision)
@@ -56,8 +56,8 @@ class State:
 async def hashes_of(state: State) -> AsyncIterator[Hashes]:
     failures: list[BaseException] = []
     yield Hashes(state.prepare, failed=failures.append)
-    state.gate.set()
-    await settled()
+    state.may_proceed.set()
+    await run_pending_callbacks()
     assert failures == []
 
 
@@ -69,11 +69,11 @@ async def test_requests_during_a_computation_share_the_next_hash() -> None:
     state = State()
     async with hashes_of(state) as hashes:
         first = asked(hashes)
-        await settled()
+        await run_pending_callbacks()
         state.writes += 1
         others = [asked(hashes) for _ in range(1000)]
-        await settled()
-        state.gate.set()
+        await run_pending_callbacks()
+        state.may_proceed.set()
 
         assert (await first).hash == 0
         assert {(await other).hash for other in others} == {1}, "they must see what was written before they asked"
@@ -84,9 +84,9 @@ async def test_only_one_hash_is_computed_at_a_time() -> None:
     state = State()
     async with hashes_of(state) as hashes:
         callers = [asked(hashes, revision) for revision in range(1, 100)]
-        await settled()
+        await run_pending_callbacks()
         assert state.views == [1]
-        state.gate.set()
+        state.may_proceed.set()
 
         assert [(await caller).revision for caller in callers] == list(range(1, 100))
 
@@ -95,14 +95,14 @@ async def test_a_hash_that_cannot_start_in_time_fails(monkeypatch: pytest.Monkey
     pass_time, state = moved_clock(monkeypatch), State()
     async with hashes_of(state) as hashes:
         first, second = asked(hashes), asked(hashes, 7)
-        await settled()
+        await run_pending_callbacks()
         pass_time(TIMEOUT_S)
         with pytest.raises(DeadlineExceeded):
             await second
-        state.gate.set()
+        state.may_proceed.set()
 
         assert (await first).hash == 0, "what has begun is waited for"
-        await settled()
+        await run_pending_callbacks()
         assert state.views == [0]
 
 
@@ -116,14 +116,14 @@ async def test_a_refused_revision_fails_only_its_own_callers(error: RequestError
             with pytest.raises(type(error)):
                 await caller
         state.error = None
-        state.gate.set()
+        state.may_proceed.set()
 
         assert (await hashes.at(2, timeout_s=TIMEOUT_S)).revision == 2
 
 
 async def test_a_damaged_value_fails_one_hash_only() -> None:
     state = State()
-    state.gate.set()
+    state.may_proceed.set()
     async with hashes_of(state) as hashes:
         state.damage = CorruptionError("a value is damaged")
         with pytest.raises(CorruptionError):
@@ -137,11 +137,11 @@ async def test_waiting_hashes_fail_when_the_node_stops() -> None:
     state = State()
     async with hashes_of(state) as hashes:
         first, second = asked(hashes, 1), asked(hashes, 2)
-        await settled()
+        await run_pending_callbacks()
 
         hashes.fail_all(STOPPED)
 
         with pytest.raises(Unavailable):
             await second
-        state.gate.set()
+        state.may_proceed.set()
         assert (await first).revision == 1

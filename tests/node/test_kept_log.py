@@ -13,7 +13,7 @@ from raftkv.node import NodeConfig, kept_log
 from raftkv.node.events import Durable
 from raftkv.raft import Entry
 from raftkv.raft.messages import AppendRequest
-from tests.node.support import Member, cluster, settled
+from tests.node.support import Member, cluster, run_pending_callbacks
 from tests.support import eventually
 
 pytestmark = pytest.mark.long
@@ -41,7 +41,7 @@ async def write(leader: Member, *, count: int = 40, state_bytes: int = LARGE_STA
     await leader.node.read(lambda _: None, timeout_s=20)
     leader.machine.commit()
     leader.node.inbox.post(Durable(leader.machine.durable_index, state_bytes, state_bytes))
-    await settled()
+    await run_pending_callbacks()
 
 
 def temporary_files(leader: Member) -> list[Path]:

@@ -17,9 +17,9 @@ from raftkv.pb import store_pb2
 from raftkv.state.auth import ANONYMOUS
 from raftkv.state.lease.clock import ADVANCE_EVERY_MS
 from raftkv.state.replicated_limits import LEAD_MAX_MS
-from tests.node.support import STILL, TIMEOUT_S, Member, cluster, commands, member, settled
+from tests.node.support import NO_TICKS_CONFIG, TIMEOUT_S, Member, cluster, commands, member, run_pending_callbacks
 from tests.state.lease.support import HOUR_MS, NOON_MS, grant, grant_at, ids, renew
-from tests.state.machine.support import everything, put
+from tests.state.machine.support import all_key_values, put
 from tests.support import eventually
 
 QUICK = NodeConfig(tick_s=0.005)
@@ -47,7 +47,7 @@ async def test_the_clock_is_written_only_while_there_are_leases(tmp_path: Path) 
         assert advances(only) == []
         await applied(only, grant(7, 1), put(b"k", lease=7))
 
-        await eventually(lambda: not everything(only.machine))
+        await eventually(lambda: not all_key_values(only.machine))
 
         told = [advance.now_ms for advance in advances(only)]
         assert told == sorted(told)
@@ -100,7 +100,7 @@ async def test_only_one_clock_entry_is_in_progress(tmp_path: Path) -> None:
     ids=["progress", "hanging", "no quorum"],
 )
 async def test_the_clock_runs_during_a_backlog_if_holders_can_renew(tmp_path, makes_steps, is_cut_off, clock_ms):
-    async with cluster(tmp_path, config=STILL) as members:
+    async with cluster(tmp_path, config=NO_TICKS_CONFIG) as members:
         leader = members[1]
         await applied(leader, grant(7, 100))
         duty = LeaseClock(leader.raft, tick_ms=50)
@@ -112,14 +112,14 @@ async def test_the_clock_runs_during_a_backlog_if_holders_can_renew(tmp_path, ma
         for count in range(1, 62):
             duty.tick(1, count * makes_steps)
             leader.node.inbox.wake()
-            await settled()
+            await run_pending_callbacks()
 
         assert advances(leader)[-1].now_ms == clock_ms
 
 
 async def test_a_refused_clock_entry_is_repeated(tmp_path: Path) -> None:
     """While leadership is handed over, time stands still."""
-    async with cluster(tmp_path, config=STILL) as members:
+    async with cluster(tmp_path, config=NO_TICKS_CONFIG) as members:
         leader = members[1]
         await applied(leader, grant(7, 100))
         duty = LeaseClock(leader.raft, tick_ms=10)
@@ -145,7 +145,7 @@ async def test_the_next_leader_continues_the_clock(tmp_path: Path) -> None:
         await eventually(lambda: members[2].raft.leader == 2)
         await eventually(lambda: all(ids(this.machine) == [8] for this in members.values()))
 
-        assert not everything(members[3].machine)
+        assert not all_key_values(members[3].machine)
         told = advances(members[3])
         assert {advance.term for advance in told} == {term, members[2].raft.term}
         assert [advance.now_ms for advance in told] == sorted(advance.now_ms for advance in told)
@@ -174,7 +174,7 @@ async def test_a_read_after_an_election_finds_no_key_whose_ttl_ended_during_a_st
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("raftkv.node.lease_clock.wall_clock_ms", lambda: NOON_MS)
-    async with cluster(tmp_path, config=STILL) as members:
+    async with cluster(tmp_path, config=NO_TICKS_CONFIG) as members:
         await applied(members[1], grant_at(NOON_MS, 7), put(b"k", lease=7))
         monkeypatch.setattr("raftkv.node.lease_clock.wall_clock_ms", lambda: NOON_MS + HOUR_MS)
 

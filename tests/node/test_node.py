@@ -34,7 +34,7 @@ from raftkv.version import CLUSTER_VERSION
 from tests.node.support import (
     INCARNATION,
     TIMEOUT_S,
-    Complaints,
+    AsyncioErrorReports,
     Member,
     closed,
     commands,
@@ -43,10 +43,10 @@ from tests.node.support import (
     noop,
     outcome_of,
     reading,
-    settled,
+    run_pending_callbacks,
     submitted,
 )
-from tests.state.machine.support import batch, compact, everything, get, put
+from tests.state.machine.support import all_key_values, batch, compact, get, put
 from tests.support import eventually
 
 # Alone
@@ -65,7 +65,7 @@ async def test_responses_have_the_order_of_the_commands(tmp_path: Path) -> None:
         revisions = [answer.header.revision for answer in (*await first, *await second)]
 
         assert revisions == [2, 3, 4, 5]
-        assert list(everything(only.machine)) == [b"a", b"b", b"c", b"d"]
+        assert list(all_key_values(only.machine)) == [b"a", b"b", b"c", b"d"]
         assert only.node.is_idle
 
 
@@ -76,7 +76,7 @@ async def test_a_refused_command_does_not_affect_the_others(tmp_path: Path) -> N
         answers = await only.node.submit(payload, 3, caller=ANONYMOUS, timeout_s=TIMEOUT_S)
 
         assert isinstance(answers[1], RequestError)
-        assert list(everything(only.machine)) == [b"a", b"c"]
+        assert list(all_key_values(only.machine)) == [b"a", b"c"]
 
 
 async def test_a_read_sees_the_write_acknowledged_before_it(tmp_path: Path) -> None:
@@ -104,7 +104,7 @@ async def test_a_read_waits_for_the_state_machine(tmp_path: Path) -> None:
         write = submitted(only, b"key")
         await eventually(lambda: only.raft.commit_index == 2)
         read = reading(only, b"key")
-        await settled()
+        await run_pending_callbacks()
         assert not write.done()
         assert not read.done()
 
@@ -139,14 +139,14 @@ async def test_a_save_that_never_completes_is_never_acknowledged(tmp_path: Path)
         write = submitted(only, b"key", timeout_s=0.05)
 
         assert await outcome_of(write) is Outcome.UNKNOWN
-        assert everything(only.machine) == {}
+        assert all_key_values(only.machine) == {}
 
 
 async def test_a_single_voter_becomes_leader_only_after_saving_its_vote(tmp_path: Path) -> None:
     only = Member(1, tmp_path)
     only.log.is_held = True
     only.start()
-    await settled()
+    await run_pending_callbacks()
     assert only.raft.role is RoleName.CANDIDATE
 
     only.log.is_held = False
@@ -198,11 +198,11 @@ async def test_an_abandoned_hash_closes_its_view(tmp_path: Path) -> None:
     """Closing the state machine waits for such views, and so does a database that must grow."""
     async with member(tmp_path, is_threaded=True) as only:
         await only.put(b"key")
-        gate = threading.Event()
-        only.applier.call(lambda machine: gate.wait(TIMEOUT_S), lambda result: None)
+        may_proceed = threading.Event()
+        only.applier.call(lambda machine: may_proceed.wait(TIMEOUT_S), lambda result: None)
         with pytest.raises(DeadlineExceeded):
             await only.node.hash_kv(0, timeout_s=0.01)
-        gate.set()
+        may_proceed.set()
 
         await closed(only.applier)
 
@@ -210,14 +210,14 @@ async def test_an_abandoned_hash_closes_its_view(tmp_path: Path) -> None:
 async def test_a_stopped_node_drops_late_events(tmp_path: Path) -> None:
     async with member(tmp_path, is_threaded=True) as only:
         await only.put(b"key")
-        gate = threading.Event()
-        only.applier.call(lambda machine: gate.wait(TIMEOUT_S), lambda result: None)
+        may_proceed = threading.Event()
+        only.applier.call(lambda machine: may_proceed.wait(TIMEOUT_S), lambda result: None)
         waiting = asyncio.create_task(only.node.hash_kv(0, timeout_s=TIMEOUT_S))
-        await settled()
+        await run_pending_callbacks()
         only.node.stop()
         with pytest.raises(Unavailable):
             await waiting
-        gate.set()
+        may_proceed.set()
 
         await closed(only.applier)
 
@@ -236,7 +236,7 @@ async def test_an_expired_request_that_was_never_proposed_is_not_applied(tmp_pat
 async def test_an_expired_request_that_was_proposed_has_an_unknown_outcome(tmp_path: Path) -> None:
     async with member(tmp_path, voters=(1, 2, 3)) as follower:
         follower.receive(HeartbeatRequest(sender=2, receiver=1, term=1, commit_index=0))
-        await settled()
+        await run_pending_callbacks()
 
         write = submitted(follower, b"key", timeout_s=0.02)
 
@@ -254,12 +254,12 @@ async def test_an_unconfirmed_read_fails_at_its_deadline(tmp_path: Path) -> None
 async def test_a_confirmed_read_waits_until_its_index_is_applied(tmp_path: Path) -> None:
     async with member(tmp_path, voters=(1, 2, 3)) as follower:
         follower.receive(HeartbeatRequest(sender=2, receiver=1, term=1, commit_index=0))
-        await settled()
+        await run_pending_callbacks()
         read = reading(follower, b"key")
-        await settled()
+        await run_pending_callbacks()
         (asked,) = follower.network.sent_of(ReadIndexRequest)
         follower.receive(ReadIndexResponse(sender=2, receiver=1, term=1, context=asked.context, index=2))
-        await settled()
+        await run_pending_callbacks()
         assert not read.done()
 
         entries = (noop(1), batch(2, put(b"key")))
@@ -272,14 +272,14 @@ async def test_a_confirmed_read_waits_until_its_index_is_applied(tmp_path: Path)
 async def test_a_read_confirmation_of_an_earlier_run_is_ignored(tmp_path: Path) -> None:
     async with member(tmp_path, voters=(1, 2, 3)) as follower:
         follower.receive(HeartbeatRequest(sender=2, receiver=1, term=1, commit_index=0))
-        await settled()
+        await run_pending_callbacks()
         read = reading(follower, b"key")
-        await settled()
+        await run_pending_callbacks()
         (asked,) = follower.network.sent_of(ReadIndexRequest)
         earlier = asked.context - ((asked.context >> CONTEXT_BITS) << CONTEXT_BITS)
 
         follower.receive(ReadIndexResponse(sender=2, receiver=1, term=1, context=earlier, index=0))
-        await settled()
+        await run_pending_callbacks()
 
         assert asked.context >> CONTEXT_BITS == INCARNATION
         assert not read.done()
@@ -295,12 +295,12 @@ async def test_a_local_read_needs_no_leader(tmp_path: Path) -> None:
 
 
 async def test_a_stop_reports_the_correct_outcome_to_every_caller(tmp_path: Path) -> None:
-    complaints = Complaints()
+    complaints = AsyncioErrorReports()
     async with member(tmp_path) as only:
         await only.leads()
         only.log.is_held = True
         proposed, read = submitted(only, b"a"), reading(only, b"a")
-        await settled()
+        await run_pending_callbacks()
         waiting = submitted(only, b"b")
         await asyncio.sleep(0)
         only.node.stop("going down")
@@ -320,7 +320,7 @@ async def test_a_stop_without_a_leader_fails_held_requests_as_not_applied(tmp_pa
     async with member(tmp_path, voters=(1, 2, 3)) as alone:
         write, read = submitted(alone, b"a"), reading(alone, b"a")
         waiter = asyncio.create_task(alone.node.wait_for_leader())
-        await settled()
+        await run_pending_callbacks()
 
         alone.node.stop("going down")
 
@@ -338,11 +338,11 @@ async def test_a_stop_fails_reads_at_once(tmp_path: Path) -> None:
             asyncio.create_task(only.node.read_local(lambda machine: None, timeout_s=TIMEOUT_S)),
             asyncio.create_task(only.node.read(lambda machine: None, timeout_s=TIMEOUT_S)),
         ]
-        await settled()
+        await run_pending_callbacks()
         assert not only.node.is_idle
 
         only.node.stop("going down")
-        await settled()
+        await run_pending_callbacks()
 
         assert all(read.done() for read in reads)
         for read in reads:
@@ -386,13 +386,13 @@ async def test_an_unexpected_exception_stops_the_node_and_is_reported(tmp_path: 
 async def test_a_cancelled_request_is_dropped(tmp_path: Path) -> None:
     async with member(tmp_path, voters=(1, 2, 3)) as alone:
         write, read = submitted(alone, b"a"), reading(alone, b"a")
-        await settled()
+        await run_pending_callbacks()
         for task in (write, read):
             task.cancel()
         await asyncio.gather(write, read, return_exceptions=True)
 
         alone.receive(HeartbeatRequest(sender=2, receiver=1, term=1, commit_index=0))
-        await settled()
+        await run_pending_callbacks()
 
         assert alone.node.is_idle
         assert alone.network.sent_of(ProposeRequest) == []

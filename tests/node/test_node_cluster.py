@@ -27,18 +27,18 @@ from raftkv.raft import (
 )
 from raftkv.transport.events import PeerConnected
 from tests.node.support import (
-    STILL,
+    NO_TICKS_CONFIG,
     TIMEOUT_S,
-    Complaints,
+    AsyncioErrorReports,
     Member,
     cluster,
     member,
     outcome_of,
     reading,
-    settled,
+    run_pending_callbacks,
     submitted,
 )
-from tests.state.machine.support import everything, get
+from tests.state.machine.support import all_key_values, get
 from tests.support import eventually
 
 
@@ -63,7 +63,7 @@ async def test_a_write_without_a_leader_waits_for_the_election(tmp_path: Path) -
         members[1].network.lost = lambda message: not isinstance(message, PreVoteRequest | PreVoteResponse)
         await eventually(lambda: all(this.raft.leader == 0 for this in members.values()))
         write, read = submitted(members[2], b"key"), reading(members[3], b"other")
-        await settled()
+        await run_pending_callbacks()
         assert not write.done()
         assert not read.done()
 
@@ -168,11 +168,11 @@ async def test_a_lost_batch_is_proposed_again_although_later_ones_arrive(tmp_pat
 
 
 async def test_requests_are_repeated_when_a_stream_opens(tmp_path: Path) -> None:
-    async with cluster(tmp_path, config=STILL) as members:
+    async with cluster(tmp_path, config=NO_TICKS_CONFIG) as members:
         network = members[1].network
         network.lost = lambda message: isinstance(message, ProposeRequest)
         lost = submitted(members[2], b"lost")
-        await settled()
+        await run_pending_callbacks()
         assert not lost.done()
 
         network.heal()
@@ -186,7 +186,7 @@ async def test_a_batch_refused_while_leadership_moves_is_proposed_again(tmp_path
         network = members[1].network
         network.lost = lambda message: isinstance(message, TimeoutNow)
         members[1].node.transfer_leadership(2)
-        await settled()
+        await run_pending_callbacks()
 
         writes = [submitted(members[1], b"of the leader"), submitted(members[3], b"of a follower")]
 
@@ -235,7 +235,7 @@ async def test_acknowledged_writes_survive_leader_changes_in_order(tmp_path: Pat
             await eventually(lambda: not any(this.raft.is_cut_off for this in members.values()))
         await eventually(lambda: len({this.machine.revision for this in members.values()}) == 1)
 
-        assert {len(everything(this.machine)) for this in members.values()} == {30}
+        assert {len(all_key_values(this.machine)) for this in members.values()} == {30}
         assert len({this.machine.hash_kv(0) for this in members.values()}) == 1
 
 
@@ -276,7 +276,7 @@ async def test_a_leader_whose_disk_hangs_does_not_commit_with_one_follower(tmp_p
         write = submitted(members[1], b"key", timeout_s=0.2)
 
         assert await outcome_of(write) is Outcome.UNKNOWN
-        assert all(everything(this.machine) == {} for this in members.values())
+        assert all(all_key_values(this.machine) == {} for this in members.values())
 
 
 async def test_followers_whose_disks_hang_acknowledge_nothing(tmp_path: Path) -> None:
@@ -286,7 +286,7 @@ async def test_followers_whose_disks_hang_acknowledge_nothing(tmp_path: Path) ->
 
         write = submitted(members[1], b"key")
         await eventually(lambda: members[2].log.waiting and members[3].log.waiting)
-        await settled()
+        await run_pending_callbacks()
         assert not write.done()
 
         members[3].log.complete()
@@ -328,7 +328,7 @@ async def test_hand_over_does_nothing_on_a_follower_or_a_single_voter(tmp_path: 
 
 @pytest.mark.long
 async def test_hand_over_without_a_successor_times_out_cleanly(tmp_path: Path) -> None:
-    complaints = Complaints()
+    complaints = AsyncioErrorReports()
     async with cluster(tmp_path) as members:
         members[1].network.lost = lambda message: isinstance(message, TimeoutNow)
 
@@ -337,7 +337,7 @@ async def test_hand_over_without_a_successor_times_out_cleanly(tmp_path: Path) -
         assert members[1].raft.role is RoleName.LEADER
     del members
     gc.collect()
-    await settled()
+    await run_pending_callbacks()
     assert complaints.seen == []
 
 
@@ -351,7 +351,7 @@ async def test_move_leader_transfers_to_the_given_member(tmp_path: Path) -> None
 async def test_wait_for_leader_returns_after_an_election(tmp_path: Path) -> None:
     async with member(tmp_path, voters=(1, 2, 3)) as alone:
         waiting = asyncio.create_task(alone.node.wait_for_leader())
-        await settled()
+        await run_pending_callbacks()
         assert not waiting.done()
 
         alone.receive(HeartbeatRequest(sender=2, receiver=1, term=1, commit_index=0))

@@ -33,8 +33,17 @@ from raftkv.raft import (
 from raftkv.state.auth import ANONYMOUS
 from raftkv.storage import WalWriter
 from raftkv.transport.events import PeerLost, SnapshotReceived
-from tests.node.support import STILL, TIMEOUT_S, Member, cluster, commands, member, noop, settled
-from tests.state.machine.support import batch, everything, open_machine, put
+from tests.node.support import (
+    NO_TICKS_CONFIG,
+    TIMEOUT_S,
+    Member,
+    cluster,
+    commands,
+    member,
+    noop,
+    run_pending_callbacks,
+)
+from tests.state.machine.support import all_key_values, batch, open_machine, put
 from tests.storage.helpers import disk, open_wal
 from tests.support import eventually
 
@@ -82,12 +91,12 @@ async def test_a_vote_is_sent_only_after_it_is_on_disk(tmp_path: Path) -> None:
     async with member(tmp_path, voters=(1, 2, 3)) as voter:
         voter.log.is_held = True
         voter.receive(VoteRequest(sender=2, receiver=1, term=1, last_index=0, last_term=0))
-        await settled()
+        await run_pending_callbacks()
         assert voter.log.waiting
         assert voter.network.sent_of(VoteResponse) == []
 
         voter.log.complete()
-        await settled()
+        await run_pending_callbacks()
 
         assert [response.granted for response in voter.network.sent_of(VoteResponse)] == [True]
 
@@ -96,11 +105,11 @@ async def test_entries_are_acknowledged_only_after_they_are_on_disk(tmp_path: Pa
     async with member(tmp_path, voters=(1, 2, 3)) as follower:
         follower.log.is_held = True
         follower.receive(append(noop(1)), append(noop(2)))
-        await settled()
+        await run_pending_callbacks()
         assert follower.network.sent_of(AppendResponse) == []
 
         follower.log.complete()
-        await settled()
+        await run_pending_callbacks()
 
         acknowledged = follower.network.sent_of(AppendResponse)
         assert [response.match_index for response in acknowledged if response.accepted][-1] == 2
@@ -111,7 +120,7 @@ async def test_entries_committed_by_others_are_applied_before_the_own_disk_has_t
         follower.log.is_held = True
 
         follower.receive(append(noop(1), batch(2, put(b"key")), commit_index=2))
-        await settled()
+        await run_pending_callbacks()
 
         assert follower.machine.applied_index == 2
         assert follower.network.sent_of(AppendResponse) == []
@@ -140,7 +149,7 @@ async def test_a_failed_log_stops_the_node_without_an_acknowledgement(tmp_path: 
     with pytest.raises(Unavailable) as raised:
         await write
     assert raised.value.outcome is Outcome.UNKNOWN
-    assert list(everything(only.machine)) == [b"before"]
+    assert list(all_key_values(only.machine)) == [b"before"]
     with pytest.raises(Unavailable):
         await only.put(b"after")
     assert writer.close(TIMEOUT_S)
@@ -151,11 +160,11 @@ async def test_a_follower_whose_log_fails_acknowledges_nothing_more(tmp_path: Pa
     async with member(tmp_path, voters=(1, 2, 3)) as follower:
         follower.log.is_held = True
         follower.receive(append(noop(1)))
-        await settled()
+        await run_pending_callbacks()
 
         follower.node.inbox.post(Failed(StorageError("the disk is gone")))
         follower.log.complete()  # Too late: it was not to be believed any more.
-        await settled()
+        await run_pending_callbacks()
 
         assert follower.network.sent_of(AppendResponse) == []
         with pytest.raises(StorageError, match="the disk is gone"):
@@ -172,19 +181,19 @@ async def test_saves_wait_while_a_snapshot_is_installed(tmp_path: Path, images: 
         follower.applier.is_held = True
         follower.node.inbox.post(offered(meta, file))
         follower.receive(append(noop(3), commit_index=3))
-        await settled()
+        await run_pending_callbacks()
         assert follower.applier.installs == [meta]
         assert [save for save in follower.log.saves if save.reset_to or save.entries] == []
         assert follower.network.sent_of(AppendResponse) == []
 
         follower.applier.release()
-        await settled()
+        await run_pending_callbacks()
 
         resets = [save.reset_to for save in follower.log.saves if save.reset_to]
         assert resets == [meta]
         assert [entry.index for save in follower.log.saves for entry in save.entries] == [3]
         assert follower.machine.applied_index == 3
-        assert everything(follower.machine) == {b"key": b"v"}
+        assert all_key_values(follower.machine) == {b"key": b"v"}
         assert follower.network.sent_of(AppendResponse)[-1].match_index == 3
 
 
@@ -194,7 +203,7 @@ async def test_an_unneeded_snapshot_is_deleted(tmp_path: Path, images: Path) -> 
         follower.receive(append(noop(1), noop(2), commit_index=2))
 
         follower.node.inbox.post(offered(meta, file))
-        await settled()
+        await run_pending_callbacks()
 
         assert follower.applier.installs == []
         await eventually(lambda: not file.exists())
@@ -206,13 +215,13 @@ async def test_a_second_snapshot_does_not_disturb_the_one_being_installed(tmp_pa
     async with member(tmp_path, voters=(1, 2, 3)) as follower:
         follower.applier.is_held = True
         follower.node.inbox.post(offered(*first))
-        await settled()
+        await run_pending_callbacks()
 
         follower.node.inbox.post(offered(*second, term=2, sender=3))
-        await settled()
+        await run_pending_callbacks()
         await eventually(lambda: not second[1].exists())
         follower.applier.release()
-        await settled()
+        await run_pending_callbacks()
 
         assert follower.applier.installs == [first[0]]
         assert follower.machine.applied_index == 2
@@ -225,7 +234,7 @@ async def test_the_snapshot_that_raft_accepted_is_installed(tmp_path: Path, imag
     async with member(tmp_path, voters=(1, 2, 3)) as follower:
         follower.node.inbox.post(offered(*newer))
         follower.node.inbox.post(offered(*older))
-        await settled()
+        await run_pending_callbacks()
 
         assert follower.applier.installs == [newer[0]]
         assert follower.machine.applied_index == 3
@@ -235,7 +244,7 @@ async def test_the_snapshot_that_raft_accepted_is_installed(tmp_path: Path, imag
 async def test_writes_contained_in_a_snapshot_have_an_unknown_outcome(tmp_path: Path, images: Path) -> None:
     async with member(tmp_path, voters=(1, 2, 3)) as follower:
         follower.receive(HeartbeatRequest(sender=2, receiver=1, term=1, commit_index=0))
-        await settled()
+        await run_pending_callbacks()
         write = asyncio.create_task(follower.put(b"key"))
         await eventually(lambda: follower.network.sent_of(ProposeRequest))
         (proposal,) = follower.network.sent_of(ProposeRequest)[0].proposals
@@ -246,19 +255,19 @@ async def test_writes_contained_in_a_snapshot_have_an_unknown_outcome(tmp_path: 
         with pytest.raises(Unavailable, match="leader changed") as raised:
             await write
         assert raised.value.outcome is Outcome.UNKNOWN
-        assert everything(follower.machine) == {b"key": b"v"}
+        assert all_key_values(follower.machine) == {b"key": b"v"}
 
 
 async def test_writes_missing_from_a_snapshot_are_proposed_again(tmp_path: Path, images: Path) -> None:
     meta, file = snapshot_of(images, noop(1), noop(2))
     async with member(tmp_path, voters=(1, 2, 3)) as follower:
         follower.receive(HeartbeatRequest(sender=2, receiver=1, term=1, commit_index=0))
-        await settled()
+        await run_pending_callbacks()
         write = asyncio.create_task(follower.put(b"key"))
         await eventually(lambda: follower.network.sent_of(ProposeRequest))
 
         follower.node.inbox.post(offered(meta, file))
-        await settled()
+        await run_pending_callbacks()
 
         first, again = follower.network.sent_of(ProposeRequest)
         assert again.proposals == first.proposals
@@ -274,14 +283,14 @@ SMALL_LOG = NodeConfig(tick_s=0.005, repropose_ticks=40, entries_retained=10, lo
 
 
 async def test_the_log_is_compacted_up_to_the_durable_state(tmp_path: Path) -> None:
-    config = NodeConfig(tick_s=STILL.tick_s, log_bytes_retained=8 * 1024)
+    config = NodeConfig(tick_s=NO_TICKS_CONFIG.tick_s, log_bytes_retained=8 * 1024)
     async with member(tmp_path, config=config) as only:
         for _ in range(20):
             await only.put(b"key", bytes(1024))
         assert only.log.compactions == []
 
         only.applier.commit()
-        await settled()
+        await run_pending_callbacks()
 
         assert [base.index for base in only.log.compactions] == [only.raft.first_index - 1]
         assert only.raft.status().log_bytes <= 8 * 1024
@@ -289,12 +298,12 @@ async def test_the_log_is_compacted_up_to_the_durable_state(tmp_path: Path) -> N
 
 
 async def test_durable_entries_are_compacted_between_two_commits(tmp_path: Path) -> None:
-    config = NodeConfig(tick_s=STILL.tick_s, log_bytes_retained=8 * 1024)
+    config = NodeConfig(tick_s=NO_TICKS_CONFIG.tick_s, log_bytes_retained=8 * 1024)
     async with member(tmp_path, config=config) as only:
         for _ in range(20):
             await only.put(b"key", bytes(1024))
         only.applier.commit()
-        await settled()
+        await run_pending_callbacks()
         durable_index = only.raft.last_index
 
         for _ in range(20):
@@ -317,7 +326,7 @@ async def test_a_follower_behind_the_log_catches_up_by_a_snapshot(tmp_path: Path
         leader.network.heal()
         await leader.put(b"after")
 
-        await eventually(lambda: b"after" in everything(late.machine))
+        await eventually(lambda: b"after" in all_key_values(late.machine))
         assert late.applier.installs
         assert late.machine.hash_kv(0) == leader.machine.hash_kv(0)
         await eventually(lambda: list((leader.path / "snapshots").iterdir()) == [])
@@ -339,7 +348,7 @@ async def while_a_snapshot_is_installed(leader: Member, late: Member) -> int:
     for _ in range(20):
         await leader.put(b"key", bytes(1024))
     leader.applier.commit()
-    await settled()
+    await run_pending_callbacks()
     return snapshot_index
 
 
@@ -381,7 +390,7 @@ async def test_the_database_size_is_updated_by_a_commit(tmp_path: Path) -> None:
     async with member(tmp_path) as only:
         await submit_large(only, 100)
         only.applier.commit()
-        await settled()
+        await run_pending_callbacks()
 
         assert only.machine.bytes_at_commit == only.machine.bytes_on_disk > 0
         assert only.machine.bytes_in_use > 100 * 1024

@@ -18,7 +18,7 @@ from raftkv.raft import Entry, EntryKind, HardState, Membership, Raft, RaftConfi
 from raftkv.state.machine import StateMachine
 from raftkv.storage import Recovered, Wal
 from tests.node.support import noop
-from tests.state.machine.support import BOOTSTRAP, batch, everything, open_machine, put
+from tests.state.machine.support import BOOTSTRAP, all_key_values, batch, open_machine, put
 
 INITIAL = SnapshotMeta(0, 0, BOOTSTRAP.membership)
 
@@ -116,7 +116,7 @@ def test_entries_missing_from_the_state_are_applied_again(crashed: Crashed) -> N
     assert (raft.term, raft.vote) == (1, 1)
     assert (raft.applied_index, raft.commit_index) == (2, 3)
     assert [entry.index for entry in applied(raft, machine)] == [3]
-    assert list(everything(machine)) == [b"a", b"b"]
+    assert list(all_key_values(machine)) == [b"a", b"b"]
 
 
 def test_uncommitted_entries_stay_in_the_log_after_a_restart(crashed: Crashed) -> None:
@@ -161,7 +161,7 @@ def test_a_state_ahead_of_the_log_restarts_the_log_behind_it(crashed: Crashed) -
 
     assert (raft.first_index, raft.last_index, raft.applied_index, raft.commit_index) == (5, 4, 4, 4)
     assert (raft.term, raft.vote) == (1, 3)
-    assert list(everything(machine)) == [b"a", b"b"]
+    assert list(all_key_values(machine)) == [b"a", b"b"]
     found = crashed.on_disk()
     assert found.base == SnapshotMeta(4, 1, BOOTSTRAP.membership)
     assert found.entries == []
@@ -199,7 +199,7 @@ def test_log_entries_that_conflict_with_the_state_are_dropped(crashed: Crashed) 
 
     assert (raft.first_index, raft.last_index) == (3, 2)
     assert raft.term_at(2) == 2
-    assert list(everything(machine)) == [b"kept"]
+    assert list(all_key_values(machine)) == [b"kept"]
     found = crashed.on_disk()
     assert (found.base.index, found.base.term, found.entries) == (2, 2, [])
 

@@ -47,7 +47,7 @@ from raftkv.raft import (
     VoteResponse,
 )
 from raftkv.state.machine import MemberTable
-from tests.node.support import TICKING, TIMEOUT_S, cluster, new_raft, settled
+from tests.node.support import FAST_TICKS_CONFIG, TIMEOUT_S, cluster, new_raft, run_pending_callbacks
 from tests.support import eventually, moved_clock
 
 VOTERS = frozenset({1, 2, 3})
@@ -166,7 +166,7 @@ def fallen_behind(raft: Raft, node: int) -> None:
     raft.step(AppendResponse(sender=node, receiver=1, term=raft.term, prev_index=raft.last_index - 1, accepted=False))
 
 
-class Bench:
+class Harness:
     def __init__(self, path: Path, base: SnapshotMeta = META) -> None:
         self.directory = empty_directory(path / "snapshots")
         self.raft = new_raft(1, base=base, hard_state=HardState(term=1))
@@ -189,8 +189,8 @@ class Bench:
 
 
 @pytest.fixture
-async def bench(tmp_path: Path) -> Bench:
-    return Bench(tmp_path)
+async def harness(tmp_path: Path) -> Harness:
+    return Harness(tmp_path)
 
 
 # Sent
@@ -202,202 +202,206 @@ def set_free(monkeypatch: pytest.MonkeyPatch, mebibytes: int) -> None:
 
 @pytest.mark.parametrize(("free", "files"), [(5000, 2), (900, 0)], ids=["room", "half full"])
 async def test_a_follower_waits_neither_for_another_nor_for_room(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch, free: int, files: int
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, free: int, files: int
 ) -> None:
     set_free(monkeypatch, free)
-    bench.machine.snapshot_bytes = 1000 << 20
-    leading(bench.raft)
+    harness.machine.snapshot_bytes = 1000 << 20
+    leading(harness.raft)
 
     for node in (2, 3, 2):
-        bench.duty.send_to(node)
-    await bench.courier.stream(1)
+        harness.duty.send_to(node)
+    await harness.courier.stream(1)
 
-    assert (bench.courier.receivers, bench.courier.contents, len(bench.files())) == ([2, 3], [b"image"] * 2, files)
-    bench.duty.cancel()
-    await eventually(lambda: bench.duty.oldest_index_in_use is None)
-    assert bench.files() == []
+    assert (harness.courier.receivers, harness.courier.contents, len(harness.files())) == (
+        [2, 3],
+        [b"image"] * 2,
+        files,
+    )
+    harness.duty.cancel()
+    await eventually(lambda: harness.duty.oldest_index_in_use is None)
+    assert harness.files() == []
 
 
 @pytest.mark.long
 async def test_a_filling_disk_ends_the_transfer_to_a_spare_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    bench = Bench(tmp_path, SnapshotMeta(5, 1, Membership(voters=VOTERS, learners=frozenset({4}))))
+    harness = Harness(tmp_path, SnapshotMeta(5, 1, Membership(voters=VOTERS, learners=frozenset({4}))))
     set_free(monkeypatch, 200)
-    leading(bench.raft)
-    bench.duty.send_to(4)
-    spare = await bench.courier.stream(0)
-    bench.duty.send_to(3)
-    voter = await bench.courier.stream(1)
+    leading(harness.raft)
+    harness.duty.send_to(4)
+    spare = await harness.courier.stream(0)
+    harness.duty.send_to(3)
+    voter = await harness.courier.stream(1)
 
     set_free(monkeypatch, 99)
     await eventually(spare.cancelled)
     assert not voter.done()
     set_free(monkeypatch, 15)
-    await eventually(lambda: voter.cancelled() and bench.duty.oldest_index_in_use is None)
+    await eventually(lambda: voter.cancelled() and harness.duty.oldest_index_in_use is None)
 
 
-async def test_a_snapshots_message_describes_its_contents(bench: Bench) -> None:
-    leading(bench.raft)
-    bench.duty.send_to(2)
-    await bench.courier.stream(0)
+async def test_a_snapshots_message_describes_its_contents(harness: Harness) -> None:
+    leading(harness.raft)
+    harness.duty.send_to(2)
+    await harness.courier.stream(0)
 
-    message = bench.courier.streams[0][0]
+    message = harness.courier.streams[0][0]
 
-    assert message == InstallSnapshot(sender=1, receiver=2, term=bench.raft.term, snapshot=META)
-    bench.duty.cancel()
+    assert message == InstallSnapshot(sender=1, receiver=2, term=harness.raft.term, snapshot=META)
+    harness.duty.cancel()
 
 
-async def test_the_log_behind_a_snapshot_in_transfer_is_kept(bench: Bench) -> None:
-    leading(bench.raft)
-    assert bench.duty.oldest_index_in_use is None
-    bench.duty.send_to(2)
-    stream = await bench.courier.stream(0)
+async def test_the_log_behind_a_snapshot_in_transfer_is_kept(harness: Harness) -> None:
+    leading(harness.raft)
+    assert harness.duty.oldest_index_in_use is None
+    harness.duty.send_to(2)
+    stream = await harness.courier.stream(0)
 
-    assert bench.duty.oldest_index_in_use == META.index
+    assert harness.duty.oldest_index_in_use == META.index
     stream.set_result(5)
-    await eventually(lambda: bench.duty.oldest_index_in_use is None)
+    await eventually(lambda: harness.duty.oldest_index_in_use is None)
 
 
-async def test_replication_continues_behind_a_delivered_snapshot(bench: Bench) -> None:
-    raft = leading(bench.raft)
+async def test_replication_continues_behind_a_delivered_snapshot(harness: Harness) -> None:
+    raft = leading(harness.raft)
     fallen_behind(raft, 2)
     assert executed(raft) == [2]
-    bench.duty.send_to(2)
+    harness.duty.send_to(2)
 
-    (await bench.courier.stream(0)).set_result(5)
-    await eventually(lambda: bench.duty.oldest_index_in_use is None)
+    (await harness.courier.stream(0)).set_result(5)
+    await eventually(lambda: harness.duty.oldest_index_in_use is None)
 
-    assert bench.state_of(2) is ProgressState.PROBE
+    assert harness.state_of(2) is ProgressState.PROBE
     assert raft.status().followers[2].next_index == META.index + 1
 
 
 @pytest.mark.parametrize("error", [PeerError("unreachable"), OSError("broken pipe")])
-async def test_raft_is_notified_of_a_failed_snapshot(bench: Bench, error: Exception) -> None:
-    raft = leading(bench.raft)
+async def test_raft_is_notified_of_a_failed_snapshot(harness: Harness, error: Exception) -> None:
+    raft = leading(harness.raft)
     fallen_behind(raft, 2)
     assert executed(raft) == [2]
     woken: list[bool] = []
-    bench.on_events = lambda: woken.append(True)
-    bench.duty.send_to(2)
-    await bench.courier.stream(0)
-    bench.duty.send_to(3)
+    harness.on_events = lambda: woken.append(True)
+    harness.duty.send_to(2)
+    await harness.courier.stream(0)
+    harness.duty.send_to(3)
 
-    (await bench.courier.stream(0)).set_exception(error)
-    (await bench.courier.stream(1)).set_result(5)  # The next one gets it nevertheless.
-    await eventually(lambda: bench.duty.oldest_index_in_use is None)
+    (await harness.courier.stream(0)).set_exception(error)
+    (await harness.courier.stream(1)).set_result(5)  # The next one gets it nevertheless.
+    await eventually(lambda: harness.duty.oldest_index_in_use is None)
 
-    assert bench.state_of(2) is not ProgressState.SNAPSHOT
+    assert harness.state_of(2) is not ProgressState.SNAPSHOT
     assert woken
-    assert bench.files() == []
+    assert harness.files() == []
 
 
-async def refused_for_lack_of_room(bench: Bench) -> None:
-    fallen_behind(leading(bench.raft), 2)
-    assert executed(bench.raft) == [2]
-    bench.duty.send_to(2)
-    (await bench.courier.stream(0)).set_exception(ResourceExhausted("no space left on device"))
-    await eventually(lambda: bench.duty.oldest_index_in_use is None)
+async def refused_for_lack_of_room(harness: Harness) -> None:
+    fallen_behind(leading(harness.raft), 2)
+    assert executed(harness.raft) == [2]
+    harness.duty.send_to(2)
+    (await harness.courier.stream(0)).set_exception(ResourceExhausted("no space left on device"))
+    await eventually(lambda: harness.duty.oldest_index_in_use is None)
 
 
 async def test_a_follower_without_room_gets_the_next_snapshot_after_a_pause(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("raftkv.node.snapshots.NO_ROOM_PAUSE_S", 100 * NO_ROOM_PAUSE_S)
-    await refused_for_lack_of_room(bench)
-    assert bench.state_of(2) is ProgressState.SNAPSHOT
+    await refused_for_lack_of_room(harness)
+    assert harness.state_of(2) is ProgressState.SNAPSHOT
 
     moved_clock(monkeypatch)(100 * NO_ROOM_PAUSE_S)
 
-    await eventually(lambda: bench.state_of(2) is ProgressState.PROBE)
+    await eventually(lambda: harness.state_of(2) is ProgressState.PROBE)
 
 
-async def test_a_follower_without_room_gets_a_snapshot_as_soon_as_it_restarts(bench: Bench) -> None:
-    await refused_for_lack_of_room(bench)
+async def test_a_follower_without_room_gets_a_snapshot_as_soon_as_it_restarts(harness: Harness) -> None:
+    await refused_for_lack_of_room(harness)
 
-    bench.duty.peer_lost(2)
+    harness.duty.peer_lost(2)
 
-    assert bench.state_of(2) is ProgressState.PROBE
+    assert harness.state_of(2) is ProgressState.PROBE
 
 
-async def test_a_request_at_the_end_of_a_transfer_is_served(bench: Bench) -> None:
+async def test_a_request_at_the_end_of_a_transfer_is_served(harness: Harness) -> None:
     """What the end of a stream makes Raft want is handled before the task that sends has quite ended."""
-    leading(bench.raft)
-    bench.duty.send_to(2)
-    stream = await bench.courier.stream(0)
+    leading(harness.raft)
+    harness.duty.send_to(2)
+    stream = await harness.courier.stream(0)
 
     def ask_once() -> None:
-        bench.on_events = lambda: None
-        bench.duty.send_to(3)
+        harness.on_events = lambda: None
+        harness.duty.send_to(3)
 
-    bench.on_events = ask_once
+    harness.on_events = ask_once
     stream.set_result(5)
 
-    (await bench.courier.stream(1)).set_result(5)
-    await eventually(lambda: bench.duty.oldest_index_in_use is None)
-    assert bench.courier.receivers == [2, 3]
+    (await harness.courier.stream(1)).set_result(5)
+    await eventually(lambda: harness.duty.oldest_index_in_use is None)
+    assert harness.courier.receivers == [2, 3]
 
 
-async def test_a_later_request_gets_a_new_copy(bench: Bench) -> None:
-    leading(bench.raft)
+async def test_a_later_request_gets_a_new_copy(harness: Harness) -> None:
+    leading(harness.raft)
     for number in range(2):
-        bench.duty.send_to(2)
-        (await bench.courier.stream(number)).set_result(5)
-        await eventually(lambda: bench.duty.oldest_index_in_use is None)
+        harness.duty.send_to(2)
+        (await harness.courier.stream(number)).set_result(5)
+        await eventually(lambda: harness.duty.oldest_index_in_use is None)
 
-    assert bench.machine.prepared_count == 2
-
-
-async def test_a_deposed_leader_sends_no_snapshot(bench: Bench) -> None:
-    leading(bench.raft)
-    bench.duty.send_to(2)
-
-    bench.raft.step(HeartbeatRequest(sender=3, receiver=1, term=9, commit_index=0))
-    await eventually(lambda: bench.machine.prepared_count and bench.duty.oldest_index_in_use is None)
-
-    assert bench.courier.receivers == []
-    assert bench.files() == []
+    assert harness.machine.prepared_count == 2
 
 
-async def test_a_transfer_is_cancelled_when_leadership_is_lost(bench: Bench) -> None:
-    leading(bench.raft)
-    bench.duty.send_to(2)
-    stream = await bench.courier.stream(0)
-    bench.duty.reconsider(removed=())
-    await settled()
+async def test_a_deposed_leader_sends_no_snapshot(harness: Harness) -> None:
+    leading(harness.raft)
+    harness.duty.send_to(2)
+
+    harness.raft.step(HeartbeatRequest(sender=3, receiver=1, term=9, commit_index=0))
+    await eventually(lambda: harness.machine.prepared_count and harness.duty.oldest_index_in_use is None)
+
+    assert harness.courier.receivers == []
+    assert harness.files() == []
+
+
+async def test_a_transfer_is_cancelled_when_leadership_is_lost(harness: Harness) -> None:
+    leading(harness.raft)
+    harness.duty.send_to(2)
+    stream = await harness.courier.stream(0)
+    harness.duty.reconsider(removed=())
+    await run_pending_callbacks()
     assert not stream.done()
 
-    bench.raft.step(HeartbeatRequest(sender=3, receiver=1, term=9, commit_index=0))
-    bench.duty.reconsider(removed=())
-    await eventually(lambda: bench.duty.oldest_index_in_use is None)
+    harness.raft.step(HeartbeatRequest(sender=3, receiver=1, term=9, commit_index=0))
+    harness.duty.reconsider(removed=())
+    await eventually(lambda: harness.duty.oldest_index_in_use is None)
 
     assert stream.cancelled()
-    assert bench.courier.receivers == [2]
-    assert bench.files() == []
+    assert harness.courier.receivers == [2]
+    assert harness.files() == []
 
 
-async def test_a_transfer_to_a_removed_member_is_cancelled(bench: Bench) -> None:
-    leading(bench.raft)
-    bench.duty.send_to(2)
-    stream = await bench.courier.stream(0)
+async def test_a_transfer_to_a_removed_member_is_cancelled(harness: Harness) -> None:
+    leading(harness.raft)
+    harness.duty.send_to(2)
+    stream = await harness.courier.stream(0)
     for node in (4, 3):
-        bench.duty.send_to(node)
+        harness.duty.send_to(node)
 
-    bench.duty.reconsider(removed={2, 4})
-    (await bench.courier.stream(1)).set_result(5)
-    await eventually(lambda: bench.duty.oldest_index_in_use is None)
+    harness.duty.reconsider(removed={2, 4})
+    (await harness.courier.stream(1)).set_result(5)
+    await eventually(lambda: harness.duty.oldest_index_in_use is None)
 
     assert stream.cancelled()
-    assert bench.courier.receivers == [2, 3]
+    assert harness.courier.receivers == [2, 3]
 
 
-async def test_a_transfer_to_a_member_that_has_restarted_is_cancelled(bench: Bench) -> None:
-    leading(bench.raft)
-    bench.duty.send_to(2)
-    stream = await bench.courier.stream(0)
+async def test_a_transfer_to_a_member_that_has_restarted_is_cancelled(harness: Harness) -> None:
+    leading(harness.raft)
+    harness.duty.send_to(2)
+    stream = await harness.courier.stream(0)
 
-    bench.duty.peer_restarted(2)
-    await eventually(lambda: bench.duty.oldest_index_in_use is None)
+    harness.duty.peer_restarted(2)
+    await eventually(lambda: harness.duty.oldest_index_in_use is None)
 
     assert stream.cancelled()
 
@@ -421,7 +425,7 @@ class Hanging:
 @pytest.mark.long
 @pytest.mark.parametrize("what", ["the leader is cut off", "the receiver is removed"])
 async def test_an_unneeded_transfer_is_cancelled(tmp_path: Path, what: str) -> None:
-    config = dataclasses.replace(TICKING, entries_retained=1, log_bytes_retained=8)
+    config = dataclasses.replace(FAST_TICKS_CONFIG, entries_retained=1, log_bytes_retained=8)
     async with cluster(tmp_path, config=config) as members:
         leader, hanging = members[1], Hanging()
         leader.link.send_snapshot = hanging.send_snapshot  # type: ignore[method-assign]
@@ -448,80 +452,80 @@ async def forward_nothing(leader: int, change: store_pb2.MemberChange, timeout_s
 
 @pytest.mark.parametrize("error", [DiskFullError("no space"), ResourceExhausted(TOO_MANY_REQUESTS)])
 async def test_a_copy_that_cannot_be_made_is_reported_to_raft_and_does_not_stop_the_leader(
-    bench: Bench, error: Exception
+    harness: Harness, error: Exception
 ) -> None:
-    leading(bench.raft)
-    bench.machine.error = error
+    leading(harness.raft)
+    harness.machine.error = error
     woken: list[Any] = []
-    bench.on_events = lambda: woken.append(bench.inbox.take())
+    harness.on_events = lambda: woken.append(harness.inbox.take())
 
-    bench.duty.send_to(2)
+    harness.duty.send_to(2)
     await eventually(lambda: woken)
 
     assert woken == [None], "woken to go on, not told of a failure"
-    assert bench.courier.receivers == []
-    assert bench.files() == []
+    assert harness.courier.receivers == []
+    assert harness.files() == []
 
 
-async def test_a_cancelled_transfer_leaves_no_file(bench: Bench) -> None:
-    leading(bench.raft)
-    bench.duty.send_to(2)
-    stream = await bench.courier.stream(0)
+async def test_a_cancelled_transfer_leaves_no_file(harness: Harness) -> None:
+    leading(harness.raft)
+    harness.duty.send_to(2)
+    stream = await harness.courier.stream(0)
 
-    bench.duty.cancel()
-    await eventually(lambda: bench.duty.oldest_index_in_use is None)
+    harness.duty.cancel()
+    await eventually(lambda: harness.duty.oldest_index_in_use is None)
 
     assert stream.cancelled()
-    assert bench.files() == []
+    assert harness.files() == []
 
 
 # Received
 
 
-def received(bench: Bench, index: int) -> tuple[InstallSnapshot, Path]:
-    path = bench.directory / f"incoming.{index}"
+def received(harness: Harness, index: int) -> tuple[InstallSnapshot, Path]:
+    path = harness.directory / f"incoming.{index}"
     path.write_bytes(b"image")
     meta = SnapshotMeta(index, 1, META.membership)
     return InstallSnapshot(sender=2, receiver=1, term=1, snapshot=meta), path
 
 
-async def test_an_accepted_snapshot_is_installed(bench: Bench) -> None:
-    message, path = received(bench, 9)
+async def test_an_accepted_snapshot_is_installed(harness: Harness) -> None:
+    message, path = received(harness, 9)
 
-    bench.duty.offer(message, path)
-    assert bench.raft.ready().install == message.snapshot
-    bench.duty.install(message.snapshot)
-    bench.duty.discard_received()
+    harness.duty.offer(message, path)
+    assert harness.raft.ready().install == message.snapshot
+    harness.duty.install(message.snapshot)
+    harness.duty.discard_received()
 
-    assert bench.applier.installed == [(path, message.snapshot)]
+    assert harness.applier.installed == [(path, message.snapshot)]
     assert path.exists()  # It is the state machine's now.
 
 
-async def test_a_rejected_snapshot_is_deleted(bench: Bench) -> None:
-    message, path = received(bench, 4)
+async def test_a_rejected_snapshot_is_deleted(harness: Harness) -> None:
+    message, path = received(harness, 4)
 
-    bench.duty.offer(message, path)
-    assert bench.raft.ready().install is None
-    bench.duty.discard_received()
+    harness.duty.offer(message, path)
+    assert harness.raft.ready().install is None
+    harness.duty.discard_received()
 
-    await eventually(lambda: bench.files() == [])
-    assert bench.applier.installed == []
+    await eventually(lambda: harness.files() == [])
+    assert harness.applier.installed == []
 
 
-async def test_installing_a_missing_snapshot_fails_an_assertion(bench: Bench) -> None:
+async def test_installing_a_missing_snapshot_fails_an_assertion(harness: Harness) -> None:
     with pytest.raises(AssertionError, match="no snapshot was received"):
-        bench.duty.install(META)
+        harness.duty.install(META)
 
 
-async def test_a_stop_deletes_received_snapshots(bench: Bench) -> None:
-    bench.duty.offer(*received(bench, 9))
+async def test_a_stop_deletes_received_snapshots(harness: Harness) -> None:
+    harness.duty.offer(*received(harness, 9))
 
-    bench.duty.cancel()
+    harness.duty.cancel()
 
-    await eventually(lambda: bench.files() == [])
+    await eventually(lambda: harness.files() == [])
 
 
-async def test_files_are_deleted_on_another_thread(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_files_are_deleted_on_another_thread(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     """One as large as the database takes its time."""
     threads: list[threading.Thread] = []
     unlink = Path.unlink
@@ -531,13 +535,13 @@ async def test_files_are_deleted_on_another_thread(bench: Bench, monkeypatch: py
         threads.append(threading.current_thread())
 
     monkeypatch.setattr(Path, "unlink", watched)
-    leading(bench.raft)
-    bench.duty.send_to(2)
-    (await bench.courier.stream(0)).set_result(5)
-    bench.duty.remove(received(bench, 9)[1])
+    leading(harness.raft)
+    harness.duty.send_to(2)
+    (await harness.courier.stream(0)).set_result(5)
+    harness.duty.remove(received(harness, 9)[1])
     await eventually(lambda: len(threads) == 2)
 
-    assert bench.files() == []
+    assert harness.files() == []
     assert threading.main_thread() not in threads
 
 
@@ -553,15 +557,15 @@ def test_leftovers_of_a_crash_are_deleted_at_the_start(tmp_path: Path) -> None:
     assert list(directory.iterdir()) == []
 
 
-async def test_a_copy_that_would_fill_the_disk_is_not_begun(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_copy_that_would_fill_the_disk_is_not_begun(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     """While the copy fills the disk, the leader cannot write its log, and stops."""
     set_free(monkeypatch, 0)
-    leading(bench.raft)
+    leading(harness.raft)
     woken: list[Any] = []
-    bench.on_events = lambda: woken.append(bench.inbox.take())
+    harness.on_events = lambda: woken.append(harness.inbox.take())
 
-    bench.duty.send_to(2)
-    await eventually(lambda: woken or bench.courier.streams)
+    harness.duty.send_to(2)
+    await eventually(lambda: woken or harness.courier.streams)
 
-    assert bench.machine.prepared_count == 0
+    assert harness.machine.prepared_count == 0
     assert woken == [None], "woken to go on, not told of a failure"

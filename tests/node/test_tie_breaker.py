@@ -19,10 +19,10 @@ from raftkv.errors import Outcome, Unavailable
 from raftkv.node import NodeConfig
 from raftkv.node.tie_breaker import TieBreakerRecord
 from raftkv.raft import RoleName
-from tests.node.support import TICKING, TIMEOUT_S, Member, Network
+from tests.node.support import FAST_TICKS_CONFIG, TIMEOUT_S, Member, Network
 from tests.support import eventually, moved_clock
 
-CONFIG = dataclasses.replace(TICKING, tie_breaker_call_s=TIMEOUT_S)
+CONFIG = dataclasses.replace(FAST_TICKS_CONFIG, tie_breaker_call_s=TIMEOUT_S)
 START = TieBreakerRecord(0)
 
 

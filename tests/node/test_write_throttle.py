@@ -15,7 +15,7 @@ from raftkv.node import write_throttle
 from raftkv.node.write_throttle import SnapshotWaits, WriteThrottle
 from raftkv.raft.progress import ProgressState
 from raftkv.transport.events import PeerCondition, PeerConnected, PeerLoad, PeerLost, SnapshotSlow
-from tests.node.support import new_raft, peers_after
+from tests.node.support import new_raft, peer_table_after
 
 SPEED = 10e6
 TICK_S = 0.01
@@ -26,7 +26,7 @@ class Model:
 
     def __init__(self, *, waiting_bytes: float = 0) -> None:
         self.throttle = WriteThrottle(1, 0.0)
-        self.peers = peers_after()
+        self.peers = peer_table_after()
         self.now_s = self.queued_bytes = 0.0
         self.waiting_bytes = waiting_bytes
 
@@ -105,7 +105,7 @@ def test_the_slowest_member_still_serves_its_own_clients() -> None:
 def test_a_follower_gets_help_for_its_snapshots_once_per_connection() -> None:
     follower = SimpleNamespace(state=ProgressState.SNAPSHOT, recent_active=True, is_learner=False, severity=0)
     waits = SnapshotWaits(
-        SimpleNamespace(status=lambda: SimpleNamespace(followers={2: follower})), peers := peers_after()
+        SimpleNamespace(status=lambda: SimpleNamespace(followers={2: follower})), peers := peer_table_after()
     )
     waits.began(2, 0.0)
     assert (waits.waiting(1.0), waits.waiting(write_throttle.SNAPSHOT_HELP_S + 1)) == (2, 0)
@@ -183,13 +183,13 @@ def test_a_member_that_applies_nothing_reports_no_backlog() -> None:
 )
 def test_only_a_slow_minority_gets_no_help(speeds: dict[int, float], expected: set[int]) -> None:
     reports = [PeerCondition(node, 1, 0, speed=speed) for node, speed in speeds.items()]
-    peers = peers_after(*map(PeerConnected, speeds), *reports)
+    peers = peer_table_after(*map(PeerConnected, speeds), *reports)
 
     assert write_throttle.stragglers(new_raft(voters=(1, 2, 3)), peers, 0.0, SPEED) == expected
 
 
 def test_a_member_gets_no_help_while_it_keeps_restarting() -> None:
-    peers, found = peers_after(PeerConnected(2)), []
+    peers, found = peer_table_after(PeerConnected(2)), []
 
     for now_s in (0, 3, 6, 9, 100):
         peers.handle(PeerLost(3), now_s)
@@ -204,7 +204,7 @@ def test_writes_wait_only_for_the_snapshot_of_a_healthy_voter(is_learner: bool, 
     follower = SimpleNamespace(
         state=ProgressState.SNAPSHOT, recent_active=True, is_learner=is_learner, severity=severity
     )
-    waits = SnapshotWaits(SimpleNamespace(status=lambda: SimpleNamespace(followers={2: follower})), peers_after())
+    waits = SnapshotWaits(SimpleNamespace(status=lambda: SimpleNamespace(followers={2: follower})), peer_table_after())
 
     waits.began(2, 0.0)
 
@@ -215,7 +215,7 @@ def test_writes_wait_only_for_the_snapshot_of_a_healthy_voter(is_learner: bool, 
 def test_writes_wait_only_for_the_snapshot_of_a_returning_voter(commit_index: int, helped: int) -> None:
     follower = SimpleNamespace(state=ProgressState.SNAPSHOT, recent_active=True, is_learner=False, severity=0)
     waits = SnapshotWaits(
-        SimpleNamespace(first_index=10, status=lambda: SimpleNamespace(followers={2: follower})), peers_after()
+        SimpleNamespace(first_index=10, status=lambda: SimpleNamespace(followers={2: follower})), peer_table_after()
     )
 
     waits.reached(2, commit_index)
@@ -228,7 +228,7 @@ def test_writes_do_not_wait_for_a_snapshot_on_a_narrow_link() -> None:
     follower = SimpleNamespace(state=ProgressState.SNAPSHOT, recent_active=True, is_learner=False, severity=0)
     waits = SnapshotWaits(
         SimpleNamespace(status=lambda: SimpleNamespace(followers={2: follower})),
-        peers_after(SnapshotSlow(2), now_s=1.0),
+        peer_table_after(SnapshotSlow(2), now_s=1.0),
     )
 
     waits.began(2, 0.0)

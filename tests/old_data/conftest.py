@@ -3,9 +3,9 @@
 import pytest
 
 from tests.server.process import servers_in
-from tests.versions.conftest import today
+from tests.versions.conftest import current_version
 
-__all__ = ["today"]
+__all__ = ["current_version"]
 
 
 @pytest.fixture

@@ -21,7 +21,7 @@ import raftkv
 from raftkv.embedded.directory import Home
 from raftkv.system.process import end_all
 from tests.backup import world
-from tests.embedded.conftest import member_of
+from tests.embedded.conftest import member_process_in
 from tests.old_data.files import FILES, INITIAL_CLUSTER, PEER_URLS, PROGRAMS, data_at, has
 from tests.support import copy_data_dir, free_port, wait_for
 from tests.versions.clusters import DEADLINE_S, status_of, wait_for_cluster_version
@@ -174,7 +174,7 @@ def make_member(version: Version, root: Path) -> dict[str, Any]:
         wait_for_cluster_version([endpoint], version.cluster_version)
         write_keys(version, endpoint)
         expected = {"member": data_at(endpoint)}
-        member = member_of(home)
+        member = member_process_in(home)
         member.send(signal.SIGSTOP)  # It would stop in good order when its application ends.
     end_all([member], grace_s=0)
     return expected

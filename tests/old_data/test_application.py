@@ -111,8 +111,8 @@ def test_delayed_jobs_keep_their_times_and_their_ids(kv):
 
 
 @each_release("adapters")
-def test_cache_sessions_tasks_and_rate_limits_are_in_force(today, endpoint):
-    with today.run(str(PROGRAMS / "django_shop.py"), endpoint, "resume") as shop:
+def test_cache_sessions_tasks_and_rate_limits_are_in_force(current_version, endpoint):
+    with current_version.run(str(PROGRAMS / "django_shop.py"), endpoint, "resume") as shop:
         wait_until_ready(shop)  # The program has the assertions.
 
 

@@ -14,7 +14,7 @@ from raftkv.version import CLUSTER_VERSION
 from tests.backup import world
 from tests.old_data.files import INITIAL_CLUSTER, PEER_URLS, data_at, digest, each_release, unpack
 from tests.old_data.make import running, wait_until_stored
-from tests.server.process import READY
+from tests.server.process import READY_LOG_LINE
 from tests.versions.clusters import DEADLINE_S, wait_for_cluster_version
 from tests.versions.contents import history_of
 from tests.versions.test_member import applications, endpoint_of
@@ -35,7 +35,7 @@ def start_cluster(servers, directory):
         for name, url in PEER_URLS.items()
     ]
     for node in nodes:
-        node.wait_for(READY)
+        node.wait_for(READY_LOG_LINE)
     return nodes
 
 
@@ -116,9 +116,9 @@ def test_a_backup_continues_its_archive_after_the_upgrade(servers, tmp_path, rel
 
 
 @each_release("member")
-def test_an_application_has_all_data_of_its_member(today, tmp_path, release):
+def test_an_application_has_all_data_of_its_member(current_version, tmp_path, release):
     expected = unpack(release, tmp_path, "member")["member"]
     home = tmp_path / "member"
 
-    with applications(today, [home]):
+    with applications(current_version, [home]):
         assert data_at(endpoint_of(home)) == expected

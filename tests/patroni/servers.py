@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from tests.compat.packages import HOME, FetchError, once, virtual_environment
+from tests.compat.packages import HOME, FetchError, create_once, virtual_environment
 
 REQUIREMENTS = ("patroni[etcd3,psycopg3]==4.1.5", "psycopg[binary]==3.3.2")
 HERE = Path(__file__).parent
@@ -57,7 +57,7 @@ def install() -> Path:
     def make() -> None:
         virtual_environment(folder / "venv", REQUIREMENTS, of=base)
 
-    once(folder, (REQUIREMENTS, base), make)
+    create_once(folder, (REQUIREMENTS, base), make)
     python = folder / "venv/bin/python"
     if not _can_run(str(python), "patroni"):
         raise FetchError(f"the user {USER} cannot run {python}: all folders above it must be open to everybody")

@@ -18,7 +18,7 @@ import pytest
 import yaml
 
 from tests.patroni.servers import HERE
-from tests.server.process import Serving, servers_in
+from tests.server.process import ServerProcess, servers_in
 from tests.support import wait_for
 
 LEADER = "/service/demo/leader"
@@ -26,7 +26,7 @@ TTL_S = 30
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Serving]:
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     with servers_in(tmp_path_factory.mktemp("store")) as servers:
         node = servers.start().ready()
         # A new leader publishes its client URLs a moment later.
@@ -38,13 +38,13 @@ def coded(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-def begin(node: Serving, path: str, body: object = None) -> HTTPResponse:
+def begin(node: ServerProcess, path: str, body: object = None) -> HTTPResponse:
     data = None if body is None else json.dumps(body).encode()
     answer: HTTPResponse = urllib.request.urlopen(f"http://{node.endpoint}{path}", data, timeout=20)
     return answer
 
 
-def ask(node: Serving, path: str, body: object = None) -> Any:
+def ask(node: ServerProcess, path: str, body: object = None) -> Any:
     with begin(node, path, body) as answer:
         return json.load(answer)
 
@@ -53,7 +53,7 @@ def put(value: str, lease: str) -> dict[str, Any]:
     return {"request_put": {"key": coded(LEADER), "value": coded(value), "lease": lease}}
 
 
-def take(node: Serving, name: str, lease: str) -> Any:
+def take(node: ServerProcess, name: str, lease: str) -> Any:
     """Acquire the leader key if it is free or already held by this name, with nested transactions."""
     mine = {"target": "VALUE", "key": coded(LEADER), "value": coded(name)}
     free = {"target": "CREATE", "key": coded(LEADER), "create_revision": "0"}
@@ -70,7 +70,7 @@ def test_patroni_is_configured_with_the_nodes_alone() -> None:
 
 
 @pytest.mark.long
-def test_patroni_finds_the_api_and_every_member_at_its_client_urls(node: Serving) -> None:
+def test_patroni_finds_the_api_and_every_member_at_its_client_urls(node: ServerProcess) -> None:
     found = ask(node, "/version")
     for name in ("etcdserver", "etcdcluster"):
         assert tuple(map(int, found[name].split("."))) >= (3, 4, 0), "it would ask below /v3beta, and could not log in"
@@ -83,7 +83,7 @@ def test_patroni_finds_the_api_and_every_member_at_its_client_urls(node: Serving
 
 
 @pytest.mark.long
-def test_patronis_leader_key_is_acquired_once_renewed_and_watched(node: Serving) -> None:
+def test_patronis_leader_key_is_acquired_once_renewed_and_watched(node: ServerProcess) -> None:
     lease = ask(node, "/v3/lease/grant", {"TTL": TTL_S})["ID"]
     revision = ask(node, "/v3/kv/range", {"key": coded("/service/demo/"), "range_end": coded("/service/demo0")})
     start = str(int(revision["header"]["revision"]) + 1)
@@ -111,7 +111,7 @@ def test_patronis_leader_key_is_acquired_once_renewed_and_watched(node: Serving)
 
 
 @pytest.mark.long
-def test_patroni_recognizes_the_error_of_an_expired_lease(node: Serving) -> None:
+def test_patroni_recognizes_the_error_of_an_expired_lease(node: ServerProcess) -> None:
     assert "TTL" not in ask(node, "/v3/lease/keepalive", {"ID": "77"})["result"]
 
     with pytest.raises(urllib.error.HTTPError) as caught:

@@ -14,7 +14,7 @@ import pytest
 
 import raftkv
 from raftkv.net.secret import PREFIX, Secret
-from tests.embedded.conftest import Applications, applications, home, member_of
+from tests.embedded.conftest import Applications, applications, home, member_process_in
 from tests.secret.members import succeeds
 from tests.support import free_port, wait_for
 
@@ -56,7 +56,7 @@ def test_hosts_move_to_a_secret_and_then_admit_only_a_host_that_has_it(applicati
     (third,) = start_hosts(applications, tmp_path, addresses, [2], secret=secret)
 
     assert (third.line(), third.ask("kv.get('mode').text"), third.ask("len(kv.members())")) == ("ready", "blue", "3")
-    assert PREFIX.encode() not in Path(f"/proc/{member_of(tmp_path / '2').pid}/cmdline").read_bytes()
+    assert PREFIX.encode() not in Path(f"/proc/{member_process_in(tmp_path / '2').pid}/cmdline").read_bytes()
 
 
 def is_listening(path):
@@ -84,12 +84,12 @@ def test_the_own_socket_is_root_and_another_client_needs_a_login(home, site):
 
 def test_a_worker_with_a_secret_does_not_use_a_member_without_one(home, site):
     with raftkv.member(home, linger=0) as kv:
-        running = member_of(home)
+        running = member_process_in(home)
 
         with pytest.raises(raftkv.MemberStartError, match="runs without a secret; stop all processes"):
             raftkv.member(home, secret=str(site.secret_file), start_timeout=6)
 
-        assert (kv.get("a"), member_of(home)) == (None, running)
+        assert (kv.get("a"), member_process_in(home)) == (None, running)
 
 
 @pytest.mark.parametrize("is_rotation", [False, True])
@@ -98,7 +98,7 @@ def test_a_restarted_application_gets_a_member_with_its_new_secret_although_the_
 ):
     with raftkv.member(home, linger=3, secret=site.secret_file if is_rotation else None) as kv:
         kv.put("a", "1")
-    lingering = member_of(home)
+    lingering = member_process_in(home)
 
     with raftkv.member(home, linger=0, secret=site.secret.with_successor().text) as kv:
         assert (lingering.alive, kv.get("a").text) == (False, "1")
@@ -112,13 +112,13 @@ def test_a_member_that_would_be_open_is_refused_at_the_call_and_a_running_one_st
     wait_for(lambda: not is_listening(home / "member.sock"))
 
     with raftkv.member(home, linger=0) as kv:
-        running = member_of(home)
+        running = member_process_in(home)
         with pytest.raises(
             raftkv.MemberStartError, match=r"keeps running, but would not start .* would admit any host"
         ):
             raftkv.member(home, join=address, address=address)
 
-        assert (kv.get("a"), member_of(home)) == (None, running)
+        assert (kv.get("a"), member_process_in(home)) == (None, running)
 
 
 @pytest.mark.parametrize("secret", ["", "hunter2", 7, f"{PREFIX}short"])

@@ -20,7 +20,7 @@ OPAQUE = frozenset({"cluster_id", "member_id", "raft_term"})
 
 
 @dataclass
-class Beside:
+class NodeAndEtcd:
     """A raftkv node and etcd in one test, with its own keys, and revisions relative to the start of the test."""
 
     ours: Api

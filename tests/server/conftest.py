@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from raftkv.lab.cluster import LocalCluster
-from tests.server.beside_etcd import Beside
+from tests.server.beside_etcd import NodeAndEtcd
 from tests.server.etcd_process import etcd_in
 from tests.server.grpc_api import Api
 from tests.server.leasing import revoke_all
-from tests.server.process import READY, Servers, Serving, servers_in
+from tests.server.process import READY_LOG_LINE, ServerProcess, Servers, servers_in
 
 
 @pytest.fixture
@@ -22,16 +22,16 @@ def servers(tmp_path: Path) -> Iterator[Servers]:
 
 
 @pytest.fixture(scope="module")
-def alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Serving]:
+def alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     """A cluster of one node for all tests of a file. No test stops it."""
     with servers_in(tmp_path_factory.mktemp("alone")) as servers:
         serving = servers.start()
-        serving.wait_for(READY)
+        serving.wait_for(READY_LOG_LINE)
         yield serving
 
 
 @pytest.fixture(scope="module")
-def api(alone: Serving) -> Iterator[Api]:
+def api(alone: ServerProcess) -> Iterator[Api]:
     """A client of that node."""
     api = Api(alone.endpoint)
     yield api
@@ -76,9 +76,9 @@ def etcd(etcd_endpoint: str) -> Iterator[Api]:
 
 
 @pytest.fixture
-def beside(node: Api, etcd: Api) -> Beside:
+def node_and_etcd(node: Api, etcd: Api) -> NodeAndEtcd:
     """Runs a test on each node, beside etcd."""
-    return Beside(node, etcd)
+    return NodeAndEtcd(node, etcd)
 
 
 @pytest.fixture

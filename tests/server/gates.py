@@ -10,12 +10,12 @@ from raftkv.state.auth import ANONYMOUS, UserTable
 from raftkv.state.auth.tokens import Tokens
 
 
-def nobody_signs_in(node: Any) -> Authenticator:
+def disabled_authenticator(node: Any) -> Authenticator:
     """For tests with authentication disabled."""
     users, tokens = UserTable(), Tokens()
     return Authenticator(node, users=lambda: users, tokens=lambda: tokens)
 
 
-def by_nobody(timeout_s: float) -> Context:
+def anonymous_context(timeout_s: float) -> Context:
     """The context of a call without a login."""
     return Context(ANONYMOUS, timeout_s)

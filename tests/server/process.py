@@ -23,12 +23,12 @@ WAIT_S = 60.0
 """A node starts in one second, and on a busy host in twenty."""
 REPORTED_LINES_MAX = 15
 LISTENING = "listening for clients"
-READY = "ready to serve client requests"
+READY_LOG_LINE = "ready to serve client requests"
 LOG_LINE = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d,\d{3} (DEBUG|INFO|WARNING|ERROR|CRITICAL)\s")
 
 
 @dataclass
-class Serving:
+class ServerProcess:
     """A running or ended `raftkv serve`."""
 
     process: subprocess.Popen[str]
@@ -68,8 +68,8 @@ class Serving:
             assert found is not None, f"no line with {text!r} within {timeout_s} s in {self.lines}"
             return found
 
-    def ready(self) -> Serving:
-        """Wait until the ports are open. Only a member with a quorum goes on to log `READY`."""
+    def ready(self) -> ServerProcess:
+        """Wait until the ports are open. Only a member with a quorum goes on to log `READY_LOG_LINE`."""
         self.wait_for(LISTENING)
         return self
 
@@ -121,7 +121,7 @@ class Servers:
             self._stack.callback(holder.close)
         return [port_of(holder) for holder in holders]
 
-    def run(self, *flags: str, environment: dict[str, str] | None = None) -> Serving:
+    def run(self, *flags: str, environment: dict[str, str] | None = None) -> ServerProcess:
         """`raftkv serve` with these flags only."""
         kept = {name: value for name, value in os.environ.items() if not name.startswith(("RAFTKV_", "ETCD_", "GRPC_"))}
         process = subprocess.Popen(
@@ -136,12 +136,14 @@ class Servers:
         url = words[words.index("--listen-client-urls") + 1] if "--listen-client-urls" in words else ":2379"
         data_dir = Path(words[words.index("--data-dir") + 1]) if "--data-dir" in words else Path("default.raftkv")
         port = re.search(r":(\d+)$", url)
-        serving = Serving(process, int(port[1]) if port else 0, self.directory / data_dir)
+        serving = ServerProcess(process, int(port[1]) if port else 0, self.directory / data_dir)
         self._stack.callback(serving.report_log)
         self._stack.callback(serving.kill)
         return serving
 
-    def start(self, *flags: str, data_dir: Path | None = None, environment: dict[str, str] | None = None) -> Serving:
+    def start(
+        self, *flags: str, data_dir: Path | None = None, environment: dict[str, str] | None = None
+    ) -> ServerProcess:
         """A cluster of one node, on its own ports unless the flags name others."""
         client, peer = self.ports(2)
         given = {
@@ -156,7 +158,7 @@ class Servers:
         defaults = [word for flag, value in given.items() if flag not in flags for word in (flag, value)]
         return self.run(*defaults, *flags, environment=environment)
 
-    def alone_of_three(self, *flags: str) -> Serving:
+    def alone_of_three(self, *flags: str) -> ServerProcess:
         """n1 of a cluster whose n2 and n3 do not exist."""
         ports = self.ports(3)
         members = ",".join(f"n{number}=http://127.0.0.1:{port}" for number, port in enumerate(ports, 1))

@@ -25,7 +25,7 @@ from tests.support import wait_for
 pytestmark = needs("etcdctl")
 
 
-PATIENTLY = ("--dial-timeout=60s", "--command-timeout=60s")
+LONG_ETCDCTL_TIMEOUTS = ("--dial-timeout=60s", "--command-timeout=60s")
 """By default etcdctl gives up after 2 s and 5 s, which is too short on a busy host."""
 
 
@@ -40,7 +40,7 @@ class Printed:
 def etcdctl(endpoints: str, *arguments: str, stdin: str = "") -> Printed:
     environment = {name: value for name, value in os.environ.items() if not name.startswith("ETCDCTL_")}
     done = subprocess.run(
-        ["etcdctl", "--endpoints", endpoints, *PATIENTLY, *arguments],
+        ["etcdctl", "--endpoints", endpoints, *LONG_ETCDCTL_TIMEOUTS, *arguments],
         input=stdin,
         capture_output=True,
         text=True,

@@ -10,7 +10,7 @@ import pytest
 from raftkv.errors import ResourceExhausted
 from raftkv.server.auth import password_work
 from raftkv.server.auth.password_work import WAITING_MAX, PasswordWork
-from tests.node.support import settled
+from tests.node.support import run_pending_callbacks
 from tests.support import PROGRAM_S
 
 
@@ -81,11 +81,11 @@ async def test_a_remembered_password_waits_for_an_abandoned_guess_of_its_user_on
         await work.is_right(user, "pw", "pw")
     hashes.may_end.clear()
     guess = asyncio.create_task(work.is_right("bob", "no", "pw"))
-    await settled()
+    await run_pending_callbacks()
     guess.cancel()
 
     ann, bob = (asyncio.create_task(work.is_right(user, "pw", "pw")) for user in ("ann", "bob"))
-    await settled()
+    await run_pending_callbacks()
 
     assert (ann.done(), bob.done()) == (True, False)
     hashes.may_end.set()
@@ -96,7 +96,7 @@ async def test_a_full_queue_refuses_right_and_wrong_passwords_alike(work, hashes
     await work.is_right("bob", "pw", "pw")
     hashes.may_end.clear()
     waiting = asyncio.gather(*(work.is_right("ann", str(number), "pw") for number in range(WAITING_MAX)))
-    await settled()
+    await run_pending_callbacks()
 
     for password in ("pw", "no"):
         with pytest.raises(ResourceExhausted):
@@ -110,10 +110,10 @@ async def test_a_full_queue_refuses_right_and_wrong_passwords_alike(work, hashes
 async def test_a_login_that_gives_up_does_not_end_the_check_that_others_share(work, hashes):
     hashes.may_end.clear()
     first, second = (asyncio.create_task(work.is_right("bob", "pw", "pw")) for _ in range(2))
-    await settled()
+    await run_pending_callbacks()
 
     first.cancel()
-    await settled()
+    await run_pending_callbacks()
     hashes.may_end.set()
 
     assert await second

@@ -11,7 +11,7 @@ import pytest
 
 import raftkv
 from tests.certificate_files import Authority
-from tests.server.process import Servers, Serving, servers_in
+from tests.server.process import ServerProcess, Servers, servers_in
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -32,7 +32,7 @@ class Cluster:
         self._servers = servers
         ports = servers.ports(6)
         self.peers, self.clients = dict(zip(NAMES, ports[:3], strict=True)), dict(zip(NAMES, ports[3:], strict=True))
-        self.running: dict[str, Serving] = {}
+        self.running: dict[str, ServerProcess] = {}
 
     def urls(self, scheme: str) -> dict[str, str]:
         return {name: f"{scheme}://127.0.0.1:{port}" for name, port in self.peers.items()}

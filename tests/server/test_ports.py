@@ -14,7 +14,7 @@ import pytest
 from tests.needs import needs
 from tests.server.gateway.http import b64
 from tests.server.grpc_api import Api, Failed
-from tests.server.process import Servers, Serving, servers_in
+from tests.server.process import ServerProcess, Servers, servers_in
 
 pytestmark = needs("curl")
 VERSIONS = {"1.1": "--http1.1", "2": "--http2-prior-knowledge"}
@@ -40,7 +40,7 @@ def curl(version: str, url: str, *flags: str) -> tuple[int, str]:
     return int(status), text
 
 
-def serves(serving: Serving) -> None:
+def serves(serving: ServerProcess) -> None:
     """Wait until the node is healthy, which it is once it is the leader."""
     api = Api(serving.endpoint)
     assert not isinstance(api.put(b"k", b"v"), Failed)

@@ -24,7 +24,7 @@ from raftkv.pb.drill_pb2 import BreakRequest, Fault
 from raftkv.system.process import family_of
 from tests.needs import needs
 from tests.server.grpc_api import Api, Failed
-from tests.server.process import LOG_LINE, WAIT_S, Servers, Serving
+from tests.server.process import LOG_LINE, WAIT_S, ServerProcess, Servers
 from tests.server.streaming import Stream
 from tests.support import free_port, wait_for
 
@@ -34,7 +34,7 @@ STOPS_WITHIN_S = 15.0
 """A stop takes two seconds at most, and longer on a busy host. Service managers wait longer than this."""
 
 
-def assert_ends_cleanly(serving: Serving, number: signal.Signals) -> None:
+def assert_ends_cleanly(serving: ServerProcess, number: signal.Signals) -> None:
     began = time.monotonic()
     assert serving.stop(number) == 0
     assert time.monotonic() - began < STOPS_WITHIN_S

@@ -17,9 +17,9 @@ from raftkv.startup import stored_addresses
 from raftkv.startup.own_address import listened_urls
 from raftkv.startup.reachable import own_addresses
 from raftkv.startup.stored_addresses import FILE, recall_addresses
-from tests.net.test_lookup import ENDLESS
+from tests.net.test_lookup import ENDLESS_RESOLVER_OPTIONS
 from tests.rigs.resolver import with_resolver
-from tests.server.process import READY, servers_in
+from tests.server.process import READY_LOG_LINE, servers_in
 from tests.support import WAIT_S, free_port, wait_for
 
 
@@ -27,7 +27,7 @@ def stored_names(directory):
     return {name for path in directory.rglob(FILE) for name in json.loads(path.read_text())["names"]}
 
 
-@with_resolver(options=ENDLESS)
+@with_resolver(options=ENDLESS_RESOLVER_OPTIONS)
 def test_all_members_restart_without_name_servers(resolver, tmp_path):
     resolver.records.update({"a.test": "127.0.0.1", "b.test": "127.0.0.1"})
     with servers_in(tmp_path) as servers:
@@ -45,7 +45,7 @@ def test_all_members_restart_without_name_servers(resolver, tmp_path):
             resolver.set(mode)
             members = [start(name) for name in urls]
             for member in members:
-                member.wait_for(READY)
+                member.wait_for(READY_LOG_LINE)
             with raftkv.connect(members[0].endpoint, timeout=WAIT_S) as kv:
                 assert kv.increment("starts") == count, mode
             wait_for(lambda: all(stored_names(tmp_path / name) == {"a.test", "b.test"} for name in urls))
@@ -53,7 +53,7 @@ def test_all_members_restart_without_name_servers(resolver, tmp_path):
                 member.kill()
 
 
-@with_resolver(options=ENDLESS)
+@with_resolver(options=ENDLESS_RESOLVER_OPTIONS)
 def test_an_embedded_member_restarts_without_name_servers(resolver, tmp_path):
     resolver.records["a.test"] = "127.0.0.1"
     join = f"a.test:{free_port()}"

@@ -14,7 +14,7 @@ from raftkv.transport.dialing import STREAM_PATH
 from raftkv.transport.handshake import PROTOCOL_VERSION
 from raftkv.transport.snapshot_stream import SNAPSHOT_PATH
 from tests.server.grpc_api import Api, Failed
-from tests.server.process import Servers, Serving
+from tests.server.process import ServerProcess, Servers
 
 pytestmark = pytest.mark.long
 
@@ -54,13 +54,13 @@ def throw(port: int, data: bytes) -> None:
             pass  # The server has closed the connection, or waits for more. Both are allowed.
 
 
-def peer_port(serving: Serving) -> int:
+def peer_port(serving: ServerProcess) -> int:
     words = serving.process.args
     assert isinstance(words, list)
     return int(words[words.index("--listen-peer-urls") + 1].rpartition(":")[2])
 
 
-def assert_unharmed(serving: Serving) -> None:
+def assert_unharmed(serving: ServerProcess) -> None:
     api = Api(serving.endpoint)
     assert api.get(b"k").kvs[0].value == b"v"
     assert not isinstance(api.put(b"more", b"v"), Failed)
@@ -71,7 +71,7 @@ def assert_unharmed(serving: Serving) -> None:
 
 
 @pytest.fixture
-def serving(servers: Servers) -> Serving:
+def serving(servers: Servers) -> ServerProcess:
     serving = servers.start().ready()
     api = Api(serving.endpoint)
     api.put(b"k", b"v")
@@ -79,21 +79,21 @@ def serving(servers: Servers) -> Serving:
     return serving
 
 
-def test_random_bytes_on_the_client_port_do_not_stop_a_node(serving: Serving) -> None:
+def test_random_bytes_on_the_client_port_do_not_stop_a_node(serving: ServerProcess) -> None:
     for data in nonsense().values():
         throw(serving.client_port, data)
 
     assert_unharmed(serving)
 
 
-def test_random_bytes_on_the_peer_port_do_not_stop_a_node(serving: Serving) -> None:
+def test_random_bytes_on_the_peer_port_do_not_stop_a_node(serving: ServerProcess) -> None:
     for data in nonsense().values():
         throw(peer_port(serving), data)
 
     assert_unharmed(serving)
 
 
-def test_malformed_protobuf_requests_are_not_logged(serving: Serving) -> None:
+def test_malformed_protobuf_requests_are_not_logged(serving: ServerProcess) -> None:
     api = Api(serving.endpoint)
     rng = random.Random(SEED)
     for size in (1, 10, 1000):
@@ -112,14 +112,14 @@ def test_malformed_protobuf_requests_are_not_logged(serving: Serving) -> None:
 # The peer protocol
 
 
-def ids_of(serving: Serving) -> tuple[int, int]:
+def ids_of(serving: ServerProcess) -> tuple[int, int]:
     api = Api(serving.endpoint)
     header = api.get(b"-").header
     api.close()
     return header.cluster_id, header.member_id
 
 
-def test_unknown_peers_are_refused_with_one_log_line(serving: Serving) -> None:
+def test_unknown_peers_are_refused_with_one_log_line(serving: ServerProcess) -> None:
     cluster, member = ids_of(serving)
     right = {"protocol_version": PROTOCOL_VERSION, "cluster_id": cluster, "sender": member ^ 1, "receiver": member}
     right |= {"data_id": 1, "incarnation": 1, "run_id": 1}
@@ -146,7 +146,7 @@ def test_unknown_peers_are_refused_with_one_log_line(serving: Serving) -> None:
 
 
 @pytest.mark.parametrize("path", [STREAM_PATH, SNAPSHOT_PATH])
-def test_malformed_peer_messages_do_not_stop_a_node(serving: Serving, path: str) -> None:
+def test_malformed_peer_messages_do_not_stop_a_node(serving: ServerProcess, path: str) -> None:
     with grpc.insecure_channel(f"127.0.0.1:{peer_port(serving)}") as channel:
         stream = channel.stream_stream(path)
         for data in (b"", b"\xff" * 100, b"\x0a\x05hello", bytes(1000)):
@@ -158,7 +158,7 @@ def test_malformed_peer_messages_do_not_stop_a_node(serving: Serving, path: str)
     assert_unharmed(serving)
 
 
-def test_the_peer_port_does_not_serve_client_requests(serving: Serving) -> None:
+def test_the_peer_port_does_not_serve_client_requests(serving: ServerProcess) -> None:
     api = Api(f"127.0.0.1:{peer_port(serving)}")
 
     assert api.put(b"k", b"stolen").code == "UNIMPLEMENTED"
@@ -175,7 +175,7 @@ def test_nodes_of_different_clusters_refuse_each_other_with_one_log_line(servers
         f"token-{n}" for n in range(1000) if member_id(urls[:1], f"token-{n}") < member_id(urls[1:], f"token-{n}")
     ]
 
-    def start(number: int) -> Serving:
+    def start(number: int) -> ServerProcess:
         url = urls[number - 1]
         return servers.start(
             *("--name", f"n{number}", "--initial-cluster", f"n1={urls[0]},n2={urls[1]}"),

@@ -17,7 +17,7 @@ import pytest
 
 from raftkv.startup.systemd import Systemd
 from tests.node.support import member
-from tests.server.process import READY, Servers, Serving
+from tests.server.process import READY_LOG_LINE, ServerProcess, Servers
 from tests.support import copy_data_dir, eventually
 
 pytestmark = pytest.mark.long
@@ -74,7 +74,7 @@ def test_a_member_that_repairs_itself_does_not_report_a_stop(servers: Servers, s
     ports = servers.ports(3)
     members = ",".join(f"n{number}=http://127.0.0.1:{port}" for number, port in enumerate(ports, 1))
 
-    def start(number: int, directory: str, variables: dict[str, str]) -> Serving:
+    def start(number: int, directory: str, variables: dict[str, str]) -> ServerProcess:
         url = f"http://127.0.0.1:{ports[number - 1]}"
         flags = ("--name", f"n{number}", "--initial-cluster", members, "--listen-peer-urls", url)
         data_dir = servers.directory / directory
@@ -82,11 +82,11 @@ def test_a_member_that_repairs_itself_does_not_report_a_stop(servers: Servers, s
 
     nodes = [start(number, f"n{number}", {}) for number in (1, 2, 3)]
     for node in nodes:
-        node.wait_for(READY)
+        node.wait_for(READY_LOG_LINE)
     nodes[2].stop()
     copy_data_dir(servers.directory / "n3", servers.directory / "older")
     later = start(3, "n3", {})
-    later.wait_for(READY)
+    later.wait_for(READY_LOG_LINE)
     later.stop()
 
     older = start(3, "older", environment(systemd))
@@ -100,7 +100,7 @@ def test_a_node_without_a_quorum_asks_systemd_for_more_time(servers: Servers, sy
     ports = servers.ports(4)
     members = ",".join(f"n{number}=http://127.0.0.1:{port}" for number, port in enumerate(ports[:3], 1))
 
-    def start(number: int, variables: dict[str, str]) -> Serving:
+    def start(number: int, variables: dict[str, str]) -> ServerProcess:
         url = f"http://127.0.0.1:{ports[number - 1]}"
         flags = ("--name", f"n{number}", "--initial-cluster", members, "--listen-peer-urls", url)
         data_dir = servers.directory / f"n{number}"
@@ -113,13 +113,13 @@ def test_a_node_without_a_quorum_asks_systemd_for_more_time(servers: Servers, sy
         systemd.wait_for("WATCHDOG=1")
         systemd.wait_for("EXTEND_TIMEOUT_USEC=30000000")
         assert "READY=1" not in systemd.heard
-    assert not any(READY in line for line in first.lines)
+    assert not any(READY_LOG_LINE in line for line in first.lines)
 
     second = start(2, {})
 
     systemd.wait_for("READY=1")
-    first.wait_for(READY)
-    second.wait_for(READY)
+    first.wait_for(READY_LOG_LINE)
+    second.wait_for(READY_LOG_LINE)
 
 
 async def test_a_notification_is_repeated_if_systemds_socket_is_full(systemd: Listener, tmp_path: Path) -> None:

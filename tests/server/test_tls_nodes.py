@@ -19,8 +19,8 @@ from cryptography import x509
 from tests.certificate_files import Authority
 from tests.server.gateway.http import b64
 from tests.server.grpc_api import Api, Failed
-from tests.server.process import Servers, Serving, servers_in
-from tests.server.test_etcdctl import PATIENTLY
+from tests.server.process import ServerProcess, Servers, servers_in
+from tests.server.test_etcdctl import LONG_ETCDCTL_TIMEOUTS
 from tests.server.tls_port import Caller
 from tests.server.watching import watching
 from tests.support import wait_for
@@ -53,7 +53,7 @@ def curl(url: str, ca: Path, pair: Pair | None = None, *flags: str) -> subproces
 
 def etcdctl(port: int, ca: Path, *words: str) -> subprocess.CompletedProcess[str]:
     environment = {name: value for name, value in os.environ.items() if not name.startswith("ETCDCTL_")}
-    flags = ["--endpoints", https(port), "--cacert", str(ca), *PATIENTLY]
+    flags = ["--endpoints", https(port), "--cacert", str(ca), *LONG_ETCDCTL_TIMEOUTS]
     return subprocess.run(
         ["etcdctl", *flags, *words], capture_output=True, text=True, env=environment | {"ETCDCTL_API": "3"}
     )
@@ -71,7 +71,7 @@ def ca(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 class Guarded:
     """A node that accepts clients with a certificate for app.test that is not revoked."""
 
-    node: Serving
+    node: ServerProcess
     grpc_port: int
     urls: dict[str, tuple[str, ...]]
     """All URLs of plain HTTP, with the options of curl for them."""

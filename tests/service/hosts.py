@@ -14,7 +14,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from raftkv.system.process import ProcessRef, end_all, processes_with
-from tests.client.bad_network import Network, network_to
+from tests.client.bad_network import Network, relays_to
 
 Wrapper = Callable[[Sequence[str]], Sequence[str]]
 """Returns the command line up to `--`, for a host's endpoints."""
@@ -107,7 +107,7 @@ def service_hosts(
     with ExitStack() as stack:
         hosts = []
         for name, seconds in stop_s.items():
-            network = stack.enter_context(network_to([one.removeprefix("https://") for one in endpoints]))
+            network = stack.enter_context(relays_to([one.removeprefix("https://") for one in endpoints]))
             hosts.append(Host(directory, name, network, wrapper, seconds))
             stack.callback(hosts[-1].kill)
         yield Hosts(directory, hosts)

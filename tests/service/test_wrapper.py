@@ -22,15 +22,15 @@ import raftkv
 from raftkv.lab.cluster import LocalCluster
 from raftkv.system.process import ProcessRef, end_all, family_of, processes_with
 from raftkv.testing import cluster
-from tests.client.bad_network import network_to
-from tests.compat.packages import HOME, once, run
+from tests.client.bad_network import relays_to
+from tests.compat.packages import HOME, create_once, run
 from tests.needs import missing, needs
 from tests.rigs.production import production
 from tests.server.grpc_api import Failed
 from tests.server.process import servers_in
 from tests.service.guards import wait_until_supervised
 from tests.service.hosts import service_hosts
-from tests.state.auth.signing_in import PASSWORD, Side
+from tests.state.auth.signing_in import PASSWORD, ServerWithUsers
 from tests.support import PROGRAM_S, free_port, memory_directory, wait_for
 
 pytestmark = pytest.mark.long
@@ -176,7 +176,7 @@ def test_a_standby_takes_over_and_stops_although_nothing_reads_its_log(kv, start
 
 
 def test_a_cut_of_two_seconds_ends_nothing(kv, start):
-    with network_to(kv.endpoints) as network:
+    with relays_to(kv.endpoints) as network:
         server = printed_process(start(SERVER, "--ttl=5", f"--endpoints={network.endpoints[0]}"))
         time.sleep(1.5)  # With three renewals per TTL, this would be the worst moment.
 
@@ -236,7 +236,7 @@ def test_celery_finishes_its_task_at_a_switchover_in_mixed_mode(kv, start, tmp_p
 def celery_packages():
     folder = HOME / "celery"
     command = [sys.executable, "-m", "pip", "install", "--quiet", "--target", str(folder / "packages"), CELERY]
-    once(folder, CELERY, lambda: run(command, folder))
+    create_once(folder, CELERY, lambda: run(command, folder))
     return folder / "packages"
 
 
@@ -287,7 +287,7 @@ def test_a_standby_ignores_a_reload_and_leaves_the_queue_when_it_is_stopped(kv, 
 
 
 def test_the_wrapper_waits_for_an_unreachable_store_and_says_why(kv, start):
-    with network_to(kv.endpoints) as network:
+    with relays_to(kv.endpoints) as network:
         network.new_connections = "refused"
         wrapper = start("true", f"--endpoints={network.endpoints[0]}", "--command-timeout=1s")
         line = wrapper.stderr.readline()
@@ -318,8 +318,11 @@ def test_a_missing_program_or_a_wrong_flag_is_an_error_before_any_wait(command, 
 
 
 def test_a_service_and_its_standby_move_to_a_second_user(start, tmp_path):
-    with servers_in(tmp_path) as servers, closing(Side(endpoint := servers.start().ready().endpoint)) as side:
-        side.switch_on()
+    with (
+        servers_in(tmp_path) as servers,
+        closing(ServerWithUsers(endpoint := servers.start().ready().endpoint)) as side,
+    ):
+        side.enable_auth()
 
         def start_as(user, role):
             wrapper = start(SERVER, f"--endpoints={endpoint}", f"--user={user}:{PASSWORD.format(name=user)}")

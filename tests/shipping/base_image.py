@@ -10,7 +10,7 @@ import ssl
 import subprocess
 from pathlib import Path
 
-from tests.compat.packages import HOME, once, run
+from tests.compat.packages import HOME, create_once, run
 
 DOCKERFILE = Path(__file__).parents[2] / "cluster/container/Dockerfile"
 (VERSION,) = set(re.findall(r"^FROM python:([\d.]+)-slim", DOCKERFILE.read_text(), re.MULTILINE))
@@ -29,7 +29,7 @@ def loading_command(scratch: Path) -> list[str]:
 def stand_in() -> Path:
     """Return an archive of the stand-in's files."""
     folder = HOME / "base-image"
-    once(folder, NAME, lambda: _build(folder))
+    create_once(folder, NAME, lambda: _build(folder))
     return folder / "files.tar"
 
 

@@ -14,7 +14,7 @@ import pytest
 
 from raftkv.build_version import RELEASE
 from raftkv.system.process import family_of
-from tests.compat.packages import HOME, once, run
+from tests.compat.packages import HOME, create_once, run
 from tests.needs import needs
 from tests.shipped_members import create_secret
 from tests.shipping.base_image import DOCKERFILE, loading_command
@@ -110,7 +110,7 @@ def _members(host):
     """The containers of the compose file."""
     folder = HOME / "podman-compose"
     install = [sys.executable, "-m", "pip", "install", "--quiet", "--target", str(folder / "packages"), PODMAN_COMPOSE]
-    once(folder, PODMAN_COMPOSE, lambda: run(install, folder))
+    create_once(folder, PODMAN_COMPOSE, lambda: run(install, folder))
     program = ["env", f"PYTHONPATH={folder / 'packages'}", sys.executable, "-m", "podman_compose"]
     compose = [*program, "-f", DOCKERFILE.with_name("compose.yaml")]
     try:

@@ -8,7 +8,7 @@ import tomllib
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.compat.packages import HOME, once, run
+from tests.compat.packages import HOME, create_once, run
 
 VERSION = "3.12"
 ROOT = Path(__file__).parents[2]
@@ -45,5 +45,5 @@ def _installed() -> Path:
         pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", f"--target={home}/Lib/site-packages"]
         run([*pip, "--platform=win_amd64", f"--python-version={VERSION}", "--only-binary=:all:", *packages], folder)
 
-    once(folder, (VERSION, packages), install)
+    create_once(folder, (VERSION, packages), install)
     return home / "python.exe"

@@ -15,7 +15,7 @@ from raftkv.server.calls.long_reads import LongReadLimit
 from raftkv.server.services.batches import StoreService
 from raftkv.state.command_table import CLIENT_COMMANDS
 from tests.node.support import TIMEOUT_S, member
-from tests.server.gates import by_nobody
+from tests.server.gates import anonymous_context
 from tests.server.services.test_batch_bounds import LIMITS, ask
 
 EXAMPLES = {
@@ -52,7 +52,7 @@ async def test_a_write_is_applied_once_obeys_the_quota_and_is_audited(tmp_path, 
         leader.campaign()
         await leader.leads()
         store, audit = service(), AuditLog(str(tmp_path / "audit"))
-        opened = await store.open_session(store_pb2.OpenSessionRequest(), by_nobody(TIMEOUT_S))
+        opened = await store.open_session(store_pb2.OpenSessionRequest(), anonymous_context(TIMEOUT_S))
         command = store_pb2.Command(**{name: EXAMPLES[name]}, session=opened.session, sequence=1)
 
         for new_revisions in (1, 0):

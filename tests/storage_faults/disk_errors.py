@@ -28,7 +28,7 @@ from raftkv.system import logs
 from tests.storage_faults import driver
 from tests.storage_faults.crash_points import RENEWAL_POINTS, attempt, count_calls, fail_renewal
 from tests.storage_faults.faulty_serve import COMMAND, faults_path
-from tests.storage_faults.support import has_ended, last_word
+from tests.storage_faults.support import has_ended, wait_for_exit_reason
 from tests.support import wait_for
 
 CALLS = ("fsync", "fdatasync", "pwrite64")
@@ -86,7 +86,7 @@ def fail_node(cluster: LocalCluster, traffic: Traffic, call: str, number: int, *
     faults_path(cluster.data_path(name)).unlink()
     is_ended = has_ended(cluster, name)
     if is_ended:
-        said = last_word(cluster, name)
+        said = wait_for_exit_reason(cluster, name)
         assert "Input/output error" in said, said
         cluster.start()
     else:

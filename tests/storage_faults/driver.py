@@ -22,7 +22,7 @@ from raftkv.raft.ready import Save
 from raftkv.raft.types import Entry, HardState, SavedMark, SnapshotMeta
 from raftkv.state.machine import StateMachine, read_seal
 from raftkv.storage import DataDir, DataMark, Identity, PeerRecords, Wal, WalOptions
-from tests.state.machine.support import BOOTSTRAP, batch, everything, open_machine, put
+from tests.state.machine.support import BOOTSTRAP, all_key_values, batch, open_machine, put
 
 ME = Identity(cluster_id=0xC1, member_id=1, name="n1")
 SMALL = WalOptions(segment_bytes=4096)
@@ -105,7 +105,7 @@ def check(directory: Path, promised: list[tuple[str, int]]) -> Raft:
     assert raft.last_index >= max(most.get("entry", 0), most.get("reset", 0)), f"log ends at {raft.last_index}: {most}"
     assert machine.applied_index >= max(most.get("commit", 0), most.get("installed", 0))
     machine.apply([e for e in recovered.entries if machine.applied_index < e.index <= raft.last_index])
-    stored = everything(machine)
+    stored = all_key_values(machine)
     for index in range(1, min(most.get("entry", 0), machine.applied_index) + 1):
         assert "installed" in most or machine.applied_index >= INSTALLED_INDEX or stored[b"k%03d" % index], index
     if peer := most.get("peer"):

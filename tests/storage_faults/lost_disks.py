@@ -18,14 +18,14 @@ from pathlib import Path
 from raftkv.lab.cluster import LocalCluster
 from tests.failover.load import load, write
 from tests.failover.test_members import members
-from tests.failover.test_spares import KEEPING, voters
+from tests.failover.test_spares import REPLACE_VOTERS_FLAGS, voters
 from tests.support import wait_for
 
 
 def run(directory: Path, *, rounds: int, seed: int) -> None:
     """Raises AssertionError if the cluster does not recover, or a write is lost."""
     rng = random.Random(seed)
-    with LocalCluster.create(directory, nodes=5, proxy=False, flags=KEEPING, with_reaper=True) as cluster:
+    with LocalCluster.create(directory, nodes=5, proxy=False, flags=REPLACE_VOTERS_FLAGS, with_reaper=True) as cluster:
         cluster.up()
         wait_for(lambda: len(voters(cluster)) == 3, "two of five become spares")
         with load(cluster, writers=2) as traffic:

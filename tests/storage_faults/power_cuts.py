@@ -68,7 +68,7 @@ def cut(cluster: LocalCluster, disks: dict[str, Disk], victims: list[str]) -> No
         disks[name].mount()
 
 
-def live(
+def run_with_power_cuts(
     directory: Path,
     kinds: list[str],
     rng: random.Random,
@@ -123,7 +123,7 @@ def main() -> int:
         while (left := arguments.cuts - sum(summary.cuts.values())) > 0:
             kinds = [rng.choice(list(VICTIMS)) for _ in range(min(left, CUTS_PER_LIFE))]
             with tempfile.TemporaryDirectory(prefix="raftkv-power-") as directory:
-                live(Path(directory), kinds, rng, summary, progress=True, with_cache=True)
+                run_with_power_cuts(Path(directory), kinds, rng, summary, progress=True, with_cache=True)
     except Exception as error:
         summary.failure = f"{type(error).__name__}: {error}"
         raise

@@ -15,7 +15,7 @@ def has_ended(cluster: LocalCluster, name: str) -> bool:
     return cluster.process_state(name) in ("crashed", "stopped", "killed")
 
 
-def last_word(cluster: LocalCluster, name: str) -> str:
+def wait_for_exit_reason(cluster: LocalCluster, name: str) -> str:
     """Wait until a node has exited by itself, and return the one line that gives the reason. A traceback or any other
     output fails.
     """

@@ -22,7 +22,7 @@ from tests.small_limits import SEGMENTS, serve_command
 from tests.storage_faults.damage import Damage
 from tests.storage_faults.donor import FLAGS, MEMBER, copy_tree, fill
 from tests.storage_faults.places import Place, places_of
-from tests.storage_faults.support import has_ended, last_word
+from tests.storage_faults.support import has_ended, wait_for_exit_reason
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -84,7 +84,7 @@ def test_a_node_with_a_damaged_file_names_it_or_serves_correct_data(cluster: Loc
             cluster.start([MEMBER], wait=False)
 
             if kind in REFUSED:
-                said = last_word(cluster, MEMBER)
+                said = wait_for_exit_reason(cluster, MEMBER)
                 assert re.search(rf"{re.escape(str(directory))}.* (damaged|cut|record|kind|version)", said), (
                     f"{damage}: {said}"
                 )

@@ -18,7 +18,7 @@ from tests.rigs.strace import require_strace
 from tests.storage_faults.disk_errors import fail_driver, fail_node, points
 from tests.storage_faults.driver import donate
 from tests.storage_faults.faulty_serve import COMMAND, faults_path
-from tests.storage_faults.support import last_word
+from tests.storage_faults.support import wait_for_exit_reason
 
 pytestmark = pytest.mark.long
 
@@ -46,7 +46,7 @@ def test_a_node_stops_on_a_disk_error_and_the_cluster_continues(tmp_path: Path, 
 
                 cluster.start([name], wait=False)
 
-                said = last_word(cluster, name)
+                said = wait_for_exit_reason(cluster, name)
                 assert "Input/output error" in said, (fault, said)
                 write(traffic, 100)
                 faults_path(cluster.data_path(name)).unlink()

@@ -18,7 +18,7 @@ from raftkv.system import logs
 from tests.failover.load import load, write
 from tests.rigs.disks import Disk, disks_at, require_disks
 from tests.storage_faults.donor import copy_tree
-from tests.storage_faults.support import has_ended, last_word
+from tests.storage_faults.support import has_ended, wait_for_exit_reason
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -60,7 +60,7 @@ def put_until_ended(cluster: LocalCluster, name: str) -> None:
                 return
 
 
-def has_said(cluster: LocalCluster, name: str, text: str) -> bool:
+def has_logged(cluster: LocalCluster, name: str, text: str) -> bool:
     return any(text in line for line in logs.tail(cluster.log_path(name), 200))
 
 
@@ -75,7 +75,7 @@ def test_one_full_disk_does_not_stop_the_cluster(tmp_path: Path) -> None:
         with load(cluster) as traffic:
             ballast = fill(disk)
 
-            said = last_word(cluster, leader)
+            said = wait_for_exit_reason(cluster, leader)
 
             assert any(text in said for text in ("full", "No space left")), said
             write(traffic, 1500)  # Enough to compact the log, so that the node needs a snapshot.
@@ -105,7 +105,7 @@ def test_a_full_disk_of_the_log_or_the_state_alone_does_not_stop_the_cluster(tmp
                 write(traffic, 200)
 
                 put_until_ended(cluster, "n2")
-                said = last_word(cluster, "n2")
+                said = wait_for_exit_reason(cluster, "n2")
 
                 assert any(text in said for text in ("full", "No space left")), said
                 ballast.unlink()
@@ -122,7 +122,7 @@ def test_a_snapshot_that_the_receivers_full_disk_refused_is_sent_again(tmp_path:
         ballast = fill(disk, left=VALUES * VALUE_BYTES // 2)
         cluster.start(["n3"])
 
-        wait_for(lambda: has_said(cluster, "n3", "a snapshot could not be stored"), "n3 has no room")
+        wait_for(lambda: has_logged(cluster, "n3", "a snapshot could not be stored"), "n3 has no room")
         assert cluster.process_state("n3") == "running"
         with load(cluster) as traffic:
             write(traffic, 100)
@@ -141,7 +141,7 @@ def test_a_leader_without_disk_space_makes_the_snapshot_later(tmp_path: Path) ->
         cluster.start(["n3"])
 
         def is_told() -> bool:
-            return any(has_said(cluster, name, "are free on the leader's disk") for name in ("n1", "n2"))
+            return any(has_logged(cluster, name, "are free on the leader's disk") for name in ("n1", "n2"))
 
         wait_for(is_told, "the leader has no room")
         assert {cluster.process_state(name) for name in names} == {"running"}

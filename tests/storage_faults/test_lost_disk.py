@@ -17,7 +17,7 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.drill.traffic import Traffic
 from tests.failover.load import write
 from tests.storage_faults.conftest import Start
-from tests.storage_faults.support import last_word
+from tests.storage_faults.support import wait_for_exit_reason
 from tests.support import copy_data_dir, wait_for
 
 pytestmark = pytest.mark.long
@@ -60,7 +60,7 @@ def test_a_member_whose_disk_was_emptied_does_not_vote_again(start_cluster: Star
 
         cluster.start(["n1", "n3"], wait=False)
 
-        assert "it has lost its data" in last_word(cluster, "n1")
+        assert "it has lost its data" in wait_for_exit_reason(cluster, "n1")
         assert cluster.leader() is None
         cluster.start(["n2", "n3"])
 
@@ -83,6 +83,6 @@ def test_a_member_with_an_older_copy_of_its_disk_does_not_vote_again(
 
         cluster.start([old, other], wait=False)
 
-        assert "an older copy of its data" in last_word(cluster, old)
+        assert "an older copy of its data" in wait_for_exit_reason(cluster, old)
         assert cluster.leader() is None
         cluster.start(["n2", other])

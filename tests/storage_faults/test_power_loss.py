@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.rigs.disks import disks_at, require_disks
-from tests.storage_faults.power_cuts import Summary, live
+from tests.storage_faults.power_cuts import Summary, run_with_power_cuts
 
 pytestmark = pytest.mark.long
 
@@ -36,6 +36,6 @@ def test_no_acknowledged_write_is_lost_by_power_cuts_under_load(tmp_path: Path) 
     require_disks()
     summary = Summary()
 
-    live(tmp_path, ["one", "all", "majority", "all"], random.Random(7), summary)
+    run_with_power_cuts(tmp_path, ["one", "all", "majority", "all"], random.Random(7), summary)
 
     assert summary.cuts == {"one": 1, "majority": 1, "all": 2}

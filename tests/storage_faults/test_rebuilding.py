@@ -28,7 +28,7 @@ from tests.small_limits import SEGMENTS, serve_command
 from tests.storage_faults import lost_disks
 from tests.storage_faults.donor import FLAGS, copy_tree, fill
 from tests.storage_faults.places import places_of
-from tests.storage_faults.support import last_word
+from tests.storage_faults.support import wait_for_exit_reason
 from tests.storage_faults.test_damaged_nodes import REFUSED, damage_of
 from tests.support import wait_for
 
@@ -148,7 +148,7 @@ def test_two_of_three_members_whose_disks_are_emptied_at_once_change_nothing(
         cluster.start(["n1", "n2"], wait=False)
 
         for name in ("n1", "n2"):
-            assert "start them first" in last_word(cluster, name)
+            assert "start them first" in wait_for_exit_reason(cluster, name)
             shutil.rmtree(cluster.data_path(name))
             (tmp_path / name).rename(cluster.data_path(name))
         cluster.start(["n1", "n2"])

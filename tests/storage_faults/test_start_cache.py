@@ -16,9 +16,9 @@ from raftkv.state.mvcc.start_cache import CACHE_FILE
 from tests.rigs.disks import disks_at, require_disks
 from tests.rigs.strace import require_strace
 from tests.storage_faults.crash_points import fail_renewal
-from tests.storage_faults.power_cuts import Summary, live
+from tests.storage_faults.power_cuts import Summary, run_with_power_cuts
 from tests.storage_faults.start_caches import COMMAND, DISK_BYTES, USED, fill_until_cached
-from tests.storage_faults.test_full_disks import fill, has_said
+from tests.storage_faults.test_full_disks import fill, has_logged
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -38,14 +38,14 @@ def test_a_killed_node_starts_from_its_cache_and_later_finds_damage(tmp_path: Pa
             cluster.kill(name)
             cluster.start()
             assert client.hash_kv().hash == expected.hash
-            assert has_said(cluster, name, USED)
+            assert has_logged(cluster, name, USED)
 
             with (cluster.data_path(name) / "state" / "data.mdb").open("r+b") as file:
                 content = file.read(16 << 20)
                 file.seek(content.index(b"filler/1000") + 100)
                 file.write(b"damage")
 
-            wait_for(lambda: has_said(cluster, name, "differs from that of the other members"), "an alarm")
+            wait_for(lambda: has_logged(cluster, name, "differs from that of the other members"), "an alarm")
 
 
 @pytest.mark.parametrize("is_running", [True, False], ids=["running", "stopped"])
@@ -91,6 +91,6 @@ def test_members_start_from_their_caches_after_power_cuts(tmp_path: Path) -> Non
     require_disks()
     summary = Summary()
 
-    live(tmp_path, ["all", "majority", "all"], random.Random(7), summary, with_cache=True)
+    run_with_power_cuts(tmp_path, ["all", "majority", "all"], random.Random(7), summary, with_cache=True)
 
     assert summary.starts_with_cache

@@ -14,7 +14,7 @@ import pytest
 from raftkv.raft.types import HardState
 from raftkv.storage import DataDir, PeerRecords, Wal
 from raftkv.storage import format as fmt
-from tests.state.machine.support import batch, everything, open_machine, put
+from tests.state.machine.support import all_key_values, batch, open_machine, put
 from tests.storage_faults import driver
 from tests.storage_faults.donor import copy_tree
 
@@ -69,6 +69,6 @@ def test_a_node_starts_on_a_log_torn_at_every_byte_of_its_last_record(tmp_path: 
         assert raft.last_index in {ENTRIES - (torn_at < end), ENTRIES}  # The record may end in zeros.
         assert driver.check(directory, promised).last_index == raft.last_index
         machine = open_machine(directory / "state")
-        assert set(everything(machine)) >= {b"k%03d" % index for index in range(1, ENTRIES)}
+        assert set(all_key_values(machine)) >= {b"k%03d" % index for index in range(1, ENTRIES)}
         machine.close()
         shutil.rmtree(directory)

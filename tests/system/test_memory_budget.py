@@ -13,7 +13,7 @@ import pytest
 from raftkv.errors import ResourceExhausted
 from raftkv.system import memory_budget
 from raftkv.system.memory_budget import SMALL_BYTES, MemoryBudget, Room, Use
-from tests.node.support import settled
+from tests.node.support import run_pending_callbacks
 
 MIB = 1 << 20
 WAIT_S = 60.0
@@ -93,7 +93,7 @@ async def test_waiting_requests_get_room_in_the_order_of_their_arrival() -> None
     holder.add(90 * MIB)
     waits = [asyncio.create_task(large.wait_to_add(95 * MIB, WAIT_S))]
     waits.append(asyncio.create_task(later.wait_to_add(6 * MIB, WAIT_S)))
-    await settled()
+    await run_pending_callbacks()
     assert (large.bytes, later.bytes) == (0, 0)
 
     holder.release()
@@ -110,7 +110,7 @@ async def test_a_waiting_request_notices_that_the_budget_has_grown() -> None:
     budget = MemoryBudget(lambda _: room[0])
     budget.reservation(Use.RESPONSES).add(100 * MIB)
     waiting = asyncio.create_task(budget.reservation(Use.READS).wait_to_add(MIB, WAIT_S))
-    await settled()
+    await run_pending_callbacks()
 
     room[0] = Room(0, 200 * MIB)
 

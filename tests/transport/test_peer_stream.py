@@ -191,12 +191,12 @@ async def test_a_peer_that_does_not_read_uses_bounded_memory() -> None:
 
 
 @pytest.fixture
-def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(streams, "KEEPALIVE_S", 0.5)
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("impatient")
+@pytest.mark.usefixtures("short_intervals")
 async def test_a_stream_to_a_silent_peer_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with peers(tmp_path) as (one, two):
         await connected(one, two)

@@ -83,7 +83,7 @@ def target_of(cluster: LocalCluster) -> Target:
     return Target(cluster_id=ids["n1"][0], members=members)
 
 
-def settle(cluster: LocalCluster) -> str:
+def wait_for_one_leader(cluster: LocalCluster) -> str:
     """Wait until all nodes follow one leader, and return its name."""
     return wait_until_healthy(target_of(cluster), deadline_s=DEADLINE_S)
 
@@ -93,7 +93,7 @@ def restart_with(cluster: LocalCluster, version: Version, *names: str) -> None:
     for name in names:
         cluster.use_command(name, version.serve)
         cluster.restart(name)
-        settle(cluster)
+        wait_for_one_leader(cluster)
 
 
 def start_with(cluster: LocalCluster, version: Version, *names: str) -> None:
@@ -114,7 +114,7 @@ def make_leader(cluster: LocalCluster, name: str) -> None:
     member_id = status_of(cluster.endpoint(name)).header.member_id
 
     def leads() -> bool:
-        leader = settle(cluster)
+        leader = wait_for_one_leader(cluster)
         if leader != name:
             with connect(cluster) as kv, suppress(FailedPrecondition, Unavailable, DeadlineExceeded):
                 kv.move_leader(member_id, endpoint=cluster.endpoint(leader), timeout=10)

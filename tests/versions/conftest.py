@@ -17,7 +17,7 @@ StartCluster = Callable[..., LocalCluster]
 
 
 @pytest.fixture(scope="session")
-def released(tmp_path_factory: pytest.TempPathFactory) -> Version:
+def last_release(tmp_path_factory: pytest.TempPathFactory) -> Version:
     return unpack(LAST_RELEASE, tmp_path_factory.mktemp("release"))
 
 
@@ -27,7 +27,7 @@ def release_0_13(tmp_path_factory: pytest.TempPathFactory) -> Version:
 
 
 @pytest.fixture(scope="session")
-def today() -> Version:
+def current_version() -> Version:
     version = Version(ROOT, CLUSTER_VERSION)
     version.check()
     return version

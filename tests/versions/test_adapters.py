@@ -22,13 +22,13 @@ def ask(program: subprocess.Popen[str], *call: object) -> str:
 
 @pytest.mark.parametrize("nodes", ["released", "today"])
 def test_programs_of_two_releases_share_cached_numbers_and_rate_limits(
-    nodes: str, released: Version, today: Version, start_cluster: StartCluster
+    nodes: str, last_release: Version, current_version: Version, start_cluster: StartCluster
 ) -> None:
-    version = today if nodes == "today" else released
+    version = current_version if nodes == "today" else last_release
     cluster = start_cluster(version, nodes=1)
     wait_for_cluster_version(cluster.endpoints.values(), version.cluster_version)
     program = "django_counters.py", endpoints_of(cluster)
-    with released.run(*program) as old, today.run(*program) as new:
+    with last_release.run(*program) as old, current_version.run(*program) as new:
         turns = (new, new, old, new, new, old)
         for writer, first in product((old, new), (-2, 0, True, 1.5, 2**63 - 1, -(2**63), 10**30)):
             ask(writer, "cache", "set", "n", first)

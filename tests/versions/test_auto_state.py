@@ -10,7 +10,7 @@ from contextlib import ExitStack
 import pytest
 
 import raftkv
-from tests.server.process import READY, WAIT_S, Servers, Serving
+from tests.server.process import READY_LOG_LINE, WAIT_S, ServerProcess, Servers
 from tests.support import wait_for
 
 pytestmark = pytest.mark.before_release
@@ -19,13 +19,13 @@ NOTE = "could create a second cluster"
 
 
 class Installation:
-    def __init__(self, directory, stack, today):
-        self._directory, self._stack, self._today = directory, stack, today
+    def __init__(self, directory, stack, current_version):
+        self._directory, self._stack, self._today = directory, stack, current_version
         ports = iter(Servers(directory, stack).ports(2 * len(NAMES)))
         self._urls = {name: [f"https://127.0.0.1:{next(ports)}" for _ in ("clients", "peers")] for name in NAMES}
         self._endpoints = ",".join(clients for clients, _ in self._urls.values())
         (directory / "ties").mkdir()
-        create = [*today.raftkv, "cert", "create", "member=127.0.0.1", "--client", "root"]
+        create = [*current_version.raftkv, "cert", "create", "member=127.0.0.1", "--client", "root"]
         subprocess.run(create, cwd=directory, check=True)
         self.nodes = {}
 
@@ -41,7 +41,7 @@ class Installation:
             *(f"--peer-trusted-ca-file={certs}/peer-ca.pem", "--client-cert-auth"),
         ]
         process = subprocess.Popen([*version.serve, *flags], cwd=self._directory, stderr=subprocess.PIPE, text=True)
-        node = self.nodes[name] = Serving(process, 0, self._directory / name)
+        node = self.nodes[name] = ServerProcess(process, 0, self._directory / name)
         self._stack.callback(node.report_log)
         self._stack.callback(node.kill)
         return node
@@ -58,14 +58,16 @@ class Installation:
 
 
 @pytest.fixture
-def installation(tmp_path, today):
+def installation(tmp_path, current_version):
     with ExitStack() as stack:
-        yield Installation(tmp_path, stack, today)
+        yield Installation(tmp_path, stack, current_version)
 
 
-def test_a_released_cluster_keeps_its_id_with_auto_and_fills_an_empty_disk(installation, released, today, tmp_path):
-    for node in [installation.start(released, name, "new") for name in NAMES]:
-        node.wait_for(READY)
+def test_a_released_cluster_keeps_its_id_with_auto_and_fills_an_empty_disk(
+    installation, last_release, current_version, tmp_path
+):
+    for node in [installation.start(last_release, name, "new") for name in NAMES]:
+        node.wait_for(READY_LOG_LINE)
     installation.run("user", "add", "root", "--no-password")
     assert "Enabled" in installation.run("auth", "enable")
     with installation.connect("n1") as kv:
@@ -74,46 +76,49 @@ def test_a_released_cluster_keeps_its_id_with_auto_and_fills_an_empty_disk(insta
 
     for state, noted in (("new", "n1, n2, n3"), ("", "n2, n3")):
         installation.nodes["n1"].stop()
-        installation.start(today, "n1", state).wait_for(READY)
+        installation.start(current_version, "n1", state).wait_for(READY_LOG_LINE)
         assert f"the flags of {noted} {NOTE}" in installation.run("doctor")
     installation.nodes["n2"].stop()
     shutil.rmtree(tmp_path / "n2")
-    installation.start(today, "n2")
+    installation.start(current_version, "n2")
 
     with installation.connect("n2") as kv:
         assert (kv.get("k").text, kv.status().cluster_id) == ("v", cluster_id)
 
 
 def test_a_first_start_and_an_empty_disk_work_beside_members_whose_default_is_new(
-    installation, released, today, tmp_path
+    installation, last_release, current_version, tmp_path
 ):
     nodes = [
-        installation.start(version, name) for version, name in zip((today, released, released), NAMES, strict=True)
+        installation.start(version, name)
+        for version, name in zip((current_version, last_release, last_release), NAMES, strict=True)
     ]
     for node in nodes:
-        node.wait_for(READY)
+        node.wait_for(READY_LOG_LINE)
     with installation.connect("n1") as kv:
         kv.put("k", "v")
 
     nodes[1].stop()
     shutil.rmtree(tmp_path / "n2")
-    installation.start(today, "n2")
+    installation.start(current_version, "n2")
 
     with installation.connect("n2") as kv:
         assert kv.get("k").text == "v"
 
 
-def test_the_first_start_waits_for_all_members_and_the_record_stops_a_second_one(installation, today, tmp_path):
-    for node in [installation.start(today, name) for name in ("n3", "n1")]:
+def test_the_first_start_waits_for_all_members_and_the_record_stops_a_second_one(
+    installation, current_version, tmp_path
+):
+    for node in [installation.start(current_version, name) for name in ("n3", "n1")]:
         node.wait_for("waits for n2:")
-    installation.start(today, "n2")
+    installation.start(current_version, "n2")
     for node in installation.nodes.values():
-        node.wait_for(READY)
+        node.wait_for(READY_LOG_LINE)
     wait_for(lambda: any((tmp_path / "ties").iterdir()), "the record")
 
     for name, node in installation.nodes.items():
         node.stop()
         shutil.rmtree(tmp_path / name)
 
-    for node in [installation.start(today, name) for name in NAMES]:
+    for node in [installation.start(current_version, name) for name in NAMES]:
         node.wait_for("its cluster exists already")

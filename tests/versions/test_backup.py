@@ -78,27 +78,27 @@ def backup(request: pytest.FixtureRequest, tmp_path: Path) -> Backup:
 
 
 def test_the_archive_of_a_release_is_restored_whole_and_continued_after_the_upgrade(
-    released: Version, today: Version, start_cluster: StartCluster, backup: Backup
+    last_release: Version, current_version: Version, start_cluster: StartCluster, backup: Backup
 ) -> None:
-    cluster = start_cluster(released, nodes=1)
+    cluster = start_cluster(last_release, nodes=1)
     endpoint = endpoints_of(cluster)
     with connect(cluster) as kv:
         in_base = kv.put("in the base", "1").revision
-        with backup.running(released, endpoint):
+        with backup.running(last_release, endpoint):
             backup.wait_until_stored(in_base)
-            write_keys(released, endpoint)
+            write_keys(last_release, endpoint)
             backup.wait_until_stored(kv.put("after the compaction", "1").revision)
     old = data_of(endpoint)
 
     assert backup.restored("old") == old
 
-    kill_and_start_with(cluster, today)
+    kill_and_start_with(cluster, current_version)
     with connect(cluster) as kv:
         kv.put("while no backup ran", "1")
-        with backup.running(today, endpoint):
+        with backup.running(current_version, endpoint):
             backup.wait_until_stored(old.revision + 1)
             backup.wait_until_stored(kv.delete(prefix="user/").revision)
-            bases = 1 if released.cluster_version == today.cluster_version else 2
+            bases = 1 if last_release.cluster_version == current_version.cluster_version else 2
             wait_for(lambda: backup.status()["timelines"][0]["bases"] == bases, "the base after the upgrade")
 
     assert backup.restored("continued") == data_of(endpoint)

@@ -18,8 +18,8 @@ from tests.versions.clusters import (
     connect,
     endpoints_of,
     kill_and_start_with,
-    settle,
     wait_for_cluster_version,
+    wait_for_one_leader,
 )
 from tests.versions.conftest import StartCluster
 from tests.versions.contents import Contents, contents_of, write_keys
@@ -55,13 +55,13 @@ def users_and_roles(endpoint: str) -> tuple[dict[str, list[str]], dict[str, list
 
 
 def test_keys_history_and_leases_of_a_release_are_complete_after_the_upgrade_and_another_crash(
-    released: Version, today: Version, start_cluster: StartCluster
+    last_release: Version, current_version: Version, start_cluster: StartCluster
 ) -> None:
-    cluster = start_cluster(released)
-    write_keys(released, endpoints_of(cluster))
+    cluster = start_cluster(last_release)
+    write_keys(last_release, endpoints_of(cluster))
     written = all_contents(cluster)
 
-    kill_and_start_with(cluster, today)
+    kill_and_start_with(cluster, current_version)
 
     assert all_contents(cluster) == written
     wait_for_cluster_version(cluster.endpoints.values(), CLUSTER_VERSION)
@@ -69,22 +69,22 @@ def test_keys_history_and_leases_of_a_release_are_complete_after_the_upgrade_and
     with connect(cluster) as kv:
         assert kv.put("new", "1").revision == written["n1"].revision + 1
     extended = all_contents(cluster)
-    kill_and_start_with(cluster, today)
+    kill_and_start_with(cluster, current_version)
     assert all_contents(cluster) == extended
 
 
 def test_users_roles_and_passwords_of_a_release_are_in_force_after_the_upgrade(
-    released: Version, today: Version, start_cluster: StartCluster
+    last_release: Version, current_version: Version, start_cluster: StartCluster
 ) -> None:
-    cluster = start_cluster(released)
+    cluster = start_cluster(last_release)
     endpoints = list(cluster.endpoints.values())
     options = ["--endpoints", endpoints_of(cluster), f"--command-timeout={DEADLINE_S:g}s"]
     for command in AUTH_COMMANDS:
-        subprocess.run([*released.raftkv, *options, *command.split()], check=True)
+        subprocess.run([*last_release.raftkv, *options, *command.split()], check=True)
     with signed_in(endpoints, None, Login("root", "secret")):
-        written = users_and_roles(cluster.endpoint(settle(cluster)))
+        written = users_and_roles(cluster.endpoint(wait_for_one_leader(cluster)))
 
-    kill_and_start_with(cluster, today)
+    kill_and_start_with(cluster, current_version)
 
     with raftkv.connect(endpoints, timeout=DEADLINE_S, user="ann", password="password") as kv:
         assert kv.get("user/1") is None

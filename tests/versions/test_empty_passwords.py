@@ -12,7 +12,7 @@ from raftkv.errors import AUTH_FAILED
 from tests.certificate_files import Authority
 from tests.server.grpc_api import Failed
 from tests.server.process import servers_in
-from tests.state.auth.signing_in import Side
+from tests.state.auth.signing_in import ServerWithUsers
 from tests.state.auth.test_certificates import with_certificate
 
 pytestmark = pytest.mark.long
@@ -26,7 +26,7 @@ def servers(tmp_path):
 
 def store_empty_passwords(servers, release_0_13, *, is_enabled):
     node = servers.start(environment={"PYTHONPATH": str(release_0_13.directory)}).ready()
-    old = Side(node.endpoint)
+    old = ServerWithUsers(node.endpoint)
     for name in ("root", "imported"):
         old.auth("UserAdd", name=name)
     old.auth("UserChangePassword", name="imported", hashedPassword=b64encode(bcrypt.hashpw(b"", bcrypt.gensalt(4))))
@@ -47,7 +47,7 @@ def test_a_root_with_the_empty_password_gets_a_new_one_by_a_certificate(servers,
         *("--listen-client-urls", f"http://127.0.0.1:{plain},https://127.0.0.1:{secure}"),
         *(f"--cert-file={cert}", f"--key-file={key}", f"--trusted-ca-file={ca.file}", "--client-cert-auth"),
     ).ready()
-    anybody, root = Side(f"127.0.0.1:{plain}"), with_certificate(ca, f"127.0.0.1:{secure}", "root")
+    anybody, root = ServerWithUsers(f"127.0.0.1:{plain}"), with_certificate(ca, f"127.0.0.1:{secure}", "root")
 
     for name in ("root", "imported"):
         for password in ("", "\0", "\0" * 72 + "x"):
@@ -61,7 +61,7 @@ def test_a_root_with_the_empty_password_gets_a_new_one_by_a_certificate(servers,
 
 def test_authentication_is_not_enabled_while_root_has_the_empty_password(servers, release_0_13):
     store_empty_passwords(servers, release_0_13, is_enabled=False)
-    side = Side(servers.start().ready().endpoint)
+    side = ServerWithUsers(servers.start().ready().endpoint)
 
     assert "root has an empty password" in str(side.auth("AuthEnable"))
     side.auth("UserChangePassword", name="root", password="new")

@@ -42,12 +42,12 @@ def interface_of(version: Version, directory: Path) -> tuple[Interface, list[str
 
 
 @pytest.fixture(scope="module")
-def interfaces(tmp_path_factory: pytest.TempPathFactory, today: Version) -> tuple[Interface, Interface]:
+def interfaces(tmp_path_factory: pytest.TempPathFactory, current_version: Version) -> tuple[Interface, Interface]:
     """Those of the last release and of today."""
     last = unpack(LAST_RELEASE, tmp_path_factory.mktemp("interface"), folders=FOLDERS)
     directories = [tmp_path_factory.mktemp(name) for name in ("last", "today")]
     with ThreadPoolExecutor() as pool:
-        (old, surprises), (new, _) = pool.map(interface_of, (last, today), directories)
+        (old, surprises), (new, _) = pool.map(interface_of, (last, current_version), directories)
     assert not surprises, "the scenario does not work with the last release"
     return old, new
 
@@ -79,8 +79,10 @@ def test_every_metric_and_command_of_the_last_release_is_seen_at_work(last_inter
 
 
 @pytest.mark.before_release
-def test_planted_changes_fail_the_comparison_and_planted_additions_do_not(interfaces, today, tmp_path) -> None:
-    changed = Version(tmp_path / "changed", today.cluster_version)
+def test_planted_changes_fail_the_comparison_and_planted_additions_do_not(
+    interfaces, current_version, tmp_path
+) -> None:
+    changed = Version(tmp_path / "changed", current_version.cluster_version)
     for folder in FOLDERS:
         shutil.copytree(ROOT / folder, changed.directory / folder)
     for name, old, new in (

@@ -14,10 +14,10 @@ from tests.versions.releases import wait_until_ready
 pytestmark = pytest.mark.long
 
 
-def test_a_release_shares_the_lock_and_the_queues_of_a_namespace(released, start_cluster):
-    endpoints = endpoints_of(start_cluster(released, nodes=1))
+def test_a_release_shares_the_lock_and_the_queues_of_a_namespace(last_release, start_cluster):
+    endpoints = endpoints_of(start_cluster(last_release, nodes=1))
     with (
-        released.run("share_with_shop.py", endpoints) as old,
+        last_release.run("share_with_shop.py", endpoints) as old,
         raftkv.connect(endpoints, namespace="shop/", timeout=DEADLINE_S) as shop,
     ):
         wait_until_ready(old)

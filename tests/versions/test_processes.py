@@ -38,16 +38,18 @@ def output_of(version, program, *arguments, cwd=None):
 
 
 def test_a_wrapper_of_a_service_works_with_the_guard_of_the_files_that_replace_its_own(
-    released, today, is_upgrade, tmp_path
+    last_release, current_version, is_upgrade, tmp_path
 ):
-    first, second = (released, today) if is_upgrade else (today, released)
+    first, second = (last_release, current_version) if is_upgrade else (current_version, last_release)
     installed = shutil.copytree(first.directory / "raftkv", tmp_path / "site/raftkv")
     shutil.copytree(second.directory / "raftkv", tmp_path / "next")
 
     assert output_of(Version(installed.parent, first.cluster_version), WRAPPER, installed, cwd=tmp_path) == "3"
 
 
-def test_a_worker_loads_a_client_with_a_user_that_another_release_has_pickled(released, today, is_upgrade):
-    first, second = (released, today) if is_upgrade else (today, released)
+def test_a_worker_loads_a_client_with_a_user_that_another_release_has_pickled(
+    last_release, current_version, is_upgrade
+):
+    first, second = (last_release, current_version) if is_upgrade else (current_version, last_release)
 
     assert output_of(second, LOAD, output_of(first, DUMP)) == "True"

@@ -7,7 +7,7 @@ import os
 import pytest
 
 from raftkv.lab.cluster.members import replace_member
-from tests.versions.clusters import assert_same_data, connect, make_leader, settle, wait_for_log
+from tests.versions.clusters import assert_same_data, connect, make_leader, wait_for_log, wait_for_one_leader
 from tests.versions.conftest import StartCluster
 from tests.versions.releases import Version
 
@@ -20,21 +20,23 @@ ENTRIES = 700
 
 
 def test_leaders_of_both_versions_send_a_snapshot_to_a_new_member_of_the_other_version(
-    released: Version, today: Version, start_cluster: StartCluster
+    last_release: Version, current_version: Version, start_cluster: StartCluster
 ) -> None:
-    cluster = start_cluster(released, "--snapshot-count", "1")  # n1 stays old, so the cluster version does not rise.
+    cluster = start_cluster(
+        last_release, "--snapshot-count", "1"
+    )  # n1 stays old, so the cluster version does not rise.
     with connect(cluster) as kv:
         for number in range(ENTRIES):
             kv.put("counted", str(number))
         kv.maintenance.defragment(cluster.endpoint("n1"))  # Commits the state, after which the log is compacted.
 
-    for leader, newcomer, version in (("n1", "n2", today), ("n2", "n3", released)):
+    for leader, newcomer, version in (("n1", "n2", current_version), ("n2", "n3", last_release)):
         make_leader(cluster, leader)
         cluster.use_command(newcomer, version.serve)
         replace_member(cluster, newcomer)
 
         wait_for_log(cluster, newcomer, "installing a snapshot")
-        settle(cluster)
+        wait_for_one_leader(cluster)
         with connect(cluster) as kv:
             for number in range(30):
                 kv.put(f"large/{number}", os.urandom(LARGE))

@@ -28,10 +28,10 @@ pytestmark = pytest.mark.long
 
 @pytest.mark.parametrize("newer", ["emptied", "others"])
 def test_a_member_with_an_emptied_disk_is_rebuilt_by_members_of_another_version(
-    newer: str, released: Version, today: Version, start_cluster: StartCluster
+    newer: str, last_release: Version, current_version: Version, start_cluster: StartCluster
 ) -> None:
-    cluster = start_cluster(released)
-    restart_with(cluster, today, *(["n3"] if newer == "emptied" else ["n1", "n2"]))
+    cluster = start_cluster(last_release)
+    restart_with(cluster, current_version, *(["n3"] if newer == "emptied" else ["n1", "n2"]))
     with connect(cluster) as kv:
         kv.put("before", "1")
     assert_same_data(cluster)
@@ -53,10 +53,10 @@ def test_a_member_with_an_emptied_disk_is_rebuilt_by_members_of_another_version(
 
 @pytest.mark.parametrize("leader", ["n1", "n2"], ids=["a current leader", "a leader of the release"])
 def test_with_users_a_follower_forwards_a_change_to_a_leader_of_another_version(
-    leader: str, released: Version, today: Version, start_cluster: StartCluster
+    leader: str, last_release: Version, current_version: Version, start_cluster: StartCluster
 ) -> None:
-    cluster = start_cluster(released)
-    restart_with(cluster, today, "n1")
+    cluster = start_cluster(last_release)
+    restart_with(cluster, current_version, "n1")
     make_leader(cluster, leader)
     for words in ("user add root:secret", "user grant-role root root", "auth enable"):
         assert run(["--endpoints", cluster.endpoint(leader), *words.split()]) == 0

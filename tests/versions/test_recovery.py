@@ -19,14 +19,14 @@ def put_at(endpoint: str) -> None:
 
 
 def test_a_member_that_does_not_run_at_its_peer_url_still_works_after_the_upgrade(
-    released: Version, today: Version, start_cluster: StartCluster
+    last_release: Version, current_version: Version, start_cluster: StartCluster
 ) -> None:
-    cluster = start_cluster(released)
+    cluster = start_cluster(last_release)
     ids = identities(cluster)
     moved = min(ids, key=ids.__getitem__)  # It opens the streams to both others.
     with_last_flag = ["sh", "-c", f'exec "$@" --listen-peer-urls http://127.0.0.1:{free_port()}', "sh"]
 
-    for version in (released, today):
+    for version in (last_release, current_version):
         cluster.kill(*cluster.names)
         for name in cluster.names:
             cluster.use_command(name, [*with_last_flag, *version.serve] if name == moved else version.serve)

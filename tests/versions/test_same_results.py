@@ -36,10 +36,10 @@ def test_the_random_log_draws_every_kind_of_command():
     assert {*random_log.KEY_WEIGHTS, *random_log.OTHER_WEIGHTS} == KINDS
 
 
-def assert_same_results(released, today, tmp_path, seed, cluster_version):
-    expected = results(released, tmp_path / "released", seed, cluster_version)
+def assert_same_results(last_release, current_version, tmp_path, seed, cluster_version):
+    expected = results(last_release, tmp_path / "released", seed, cluster_version)
 
-    found = results(today, tmp_path / "today", seed, cluster_version, seed % 2)
+    found = results(current_version, tmp_path / "today", seed, cluster_version, seed % 2)
 
     for number, (ours, theirs) in enumerate(zip_longest(found, expected, fillvalue="")):
         assert ours == theirs, f"line {number}: another result needs a new cluster version"
@@ -54,11 +54,15 @@ def assert_same_results(released, today, tmp_path, seed, cluster_version):
 
 @pytest.mark.long
 @pytest.mark.parametrize(("seed", "cluster_version"), [(0, 1), (1, EQUAL_WORK), (2, 10), (3, 10)])
-def test_a_random_log_has_the_same_results_as_in_the_release(released, today, tmp_path, seed, cluster_version):
-    assert_same_results(released, today, tmp_path, seed, cluster_version)
+def test_a_random_log_has_the_same_results_as_in_the_release(
+    last_release, current_version, tmp_path, seed, cluster_version
+):
+    assert_same_results(last_release, current_version, tmp_path, seed, cluster_version)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(("seed", "cluster_version"), [(4, EXISTING_KEYS), (5, LAST_RELEASE.cluster_version)])
-def test_the_results_are_also_the_same_where_only_existing_keys_count(released, today, tmp_path, seed, cluster_version):
-    assert_same_results(released, today, tmp_path, seed, cluster_version)
+def test_the_results_are_also_the_same_where_only_existing_keys_count(
+    last_release, current_version, tmp_path, seed, cluster_version
+):
+    assert_same_results(last_release, current_version, tmp_path, seed, cluster_version)

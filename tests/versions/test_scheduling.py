@@ -16,9 +16,9 @@ pytestmark = pytest.mark.long
 
 
 def test_workers_of_a_release_and_of_today_share_a_queue(
-    released: Version, today: Version, start_cluster: StartCluster
+    last_release: Version, current_version: Version, start_cluster: StartCluster
 ) -> None:
-    cluster = start_cluster(today, nodes=1)
+    cluster = start_cluster(current_version, nodes=1)
     with connect(cluster) as kv:
         queue = kv.queue("mails", ttl=int(DEADLINE_S))
         queue.put("failed once")
@@ -29,10 +29,10 @@ def test_workers_of_a_release_and_of_today_share_a_queue(
                 sys.exit()
         failing.fail()
 
-        with released.run("do_jobs.py", endpoints_of(cluster)) as old:
+        with last_release.run("do_jobs.py", endpoints_of(cluster)) as old:
             wait_until_ready(old)
             wait_for(lambda: queue.count() == 0, "the old worker's jobs")
-            with today.run("do_jobs.py", endpoints_of(cluster)) as new:
+            with current_version.run("do_jobs.py", endpoints_of(cluster)) as new:
                 wait_until_ready(new)
                 for first in range(0, 300, 50):
                     kv.txn().then(*(queue.adding(first + one, delay=one % 2 / 100) for one in range(50))).commit()
@@ -43,17 +43,17 @@ def test_workers_of_a_release_and_of_today_share_a_queue(
         assert kv.require("sent/failed once").text == "2"
 
 
-def test_workers_of_a_release_and_of_today_share_postponed_jobs(released, today, start_cluster):
-    cluster = start_cluster(today, nodes=1)
+def test_workers_of_a_release_and_of_today_share_postponed_jobs(last_release, current_version, start_cluster):
+    cluster = start_cluster(current_version, nodes=1)
     with connect(cluster) as kv:
         queue = kv.queue("mails", ttl=int(DEADLINE_S))
         ids = {"first": queue.put("first")}
         queue.get(timeout=DEADLINE_S).postpone(0)
 
-        with released.run("postpone_jobs.py", endpoints_of(cluster)) as old:
+        with last_release.run("postpone_jobs.py", endpoints_of(cluster)) as old:
             wait_until_ready(old)
             wait_for(lambda: kv.count(prefix="mails/") == 0, "the old worker's job")
-            with today.run("postpone_jobs.py", endpoints_of(cluster)) as new:
+            with current_version.run("postpone_jobs.py", endpoints_of(cluster)) as new:
                 wait_until_ready(new)
                 ids |= {str(one): queue.put(one, id=f"mail/{one}" if one % 2 else None) for one in range(60)}
                 wait_for(lambda: kv.count(prefix="mails/") == 0, "an empty queue")

@@ -25,7 +25,7 @@ from tests.versions.releases import Version
 
 pytestmark = pytest.mark.long
 
-KEEPING = ("--voters", "3", "--replace-after", "3s")
+REPLACE_VOTERS_FLAGS = ("--voters", "3", "--replace-after", "3s")
 
 
 def spare_of(cluster: LocalCluster) -> str:
@@ -51,19 +51,19 @@ def lose(cluster: LocalCluster, voter: str) -> None:
 
 
 def test_a_spare_replaces_a_voter_under_a_leader_of_the_other_version_and_after_the_upgrade(
-    released: Version, today: Version, start_cluster: StartCluster
+    last_release: Version, current_version: Version, start_cluster: StartCluster
 ) -> None:
     """Each step loses another member, because a leader waits a minute before it restores an earlier set of voters."""
-    cluster = start_cluster(released, *KEEPING, nodes=4)
+    cluster = start_cluster(last_release, *REPLACE_VOTERS_FLAGS, nodes=4)
     ids = identities(cluster)
     upgraded = spare_of(cluster)
     first, second, third = sorted(set(cluster.names) - {upgraded})
-    restart_with(cluster, today, upgraded)
+    restart_with(cluster, current_version, upgraded)
 
     lose(cluster, first)  # An old leader promotes the new spare.
     make_leader(cluster, upgraded)
     lose(cluster, second)  # A new leader promotes an old spare.
-    kill_and_start_with(cluster, today)
+    kill_and_start_with(cluster, current_version)
     wait_for_cluster_version(cluster.endpoints.values(), CLUSTER_VERSION)
     lose(cluster, third)
 

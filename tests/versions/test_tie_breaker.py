@@ -41,14 +41,14 @@ def fail_over(pair: LocalCluster, leader: str) -> None:
 
 
 def test_either_node_of_a_pair_takes_over_during_and_after_a_rolling_upgrade(
-    released: Version, today: Version, start_cluster: StartCluster
+    last_release: Version, current_version: Version, start_cluster: StartCluster
 ) -> None:
-    pair = start_cluster(released, nodes=2, tie_breaker="")
+    pair = start_cluster(last_release, nodes=2, tie_breaker="")
     ids = identities(pair)
 
     for upgraded in pair.names:
         wait_until_redundant(pair)
-        restart_with(pair, today, upgraded)
+        restart_with(pair, current_version, upgraded)
         for leader in pair.names:
             fail_over(pair, leader)
             pair.start([leader])
@@ -61,18 +61,18 @@ def test_either_node_of_a_pair_takes_over_during_and_after_a_rolling_upgrade(
 
 
 def test_the_survivor_of_a_released_pair_continues_alone_after_its_upgrade(
-    released: Version, today: Version, start_cluster: StartCluster
+    last_release: Version, current_version: Version, start_cluster: StartCluster
 ) -> None:
-    pair = start_cluster(released, nodes=2, tie_breaker="")
+    pair = start_cluster(last_release, nodes=2, tie_breaker="")
     ids = identities(pair)
     fail_over(pair, "n1")
     pair.kill("n2")
 
-    start_with(pair, today, "n2")
+    start_with(pair, current_version, "n2")
 
     with connect(pair) as kv:
         assert kv.increment("failovers") == 2
-    start_with(pair, today, "n1")
+    start_with(pair, current_version, "n1")
     wait_until_redundant(pair)
     assert_same_data(pair)
     assert identities(pair) == ids

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import raftkv
 from raftkv.system.process import end_all
-from tests.embedded.conftest import member_of
+from tests.embedded.conftest import member_process_in
 from tests.rigs.gauges import MIB, allocated_bytes, memory_bytes
 from tests.support import PROGRAM_S, free_port, wait_for
 from tests.year import application
@@ -66,7 +66,7 @@ class Host:
         if self.process.stdout is not None:
             self.process.stdout.close()
         if (self.home / "node/LOCK").exists():
-            end_all([member_of(self.home)], grace_s=0)
+            end_all([member_process_in(self.home)], grace_s=0)
 
 
 def run_year(
@@ -128,7 +128,11 @@ def _work(kv: raftkv.Client, hosts: list[Host], jobs: int) -> Month:
             print(f"  {done - first:,} of this month's {jobs:,} jobs", file=sys.stderr, flush=True)  # noqa: T201
             shown_at = advanced_at
     host = hosts[0]
-    sizes = memory_bytes(member_of(host.home).pid)[0], memory_bytes(host.process.pid)[0], allocated_bytes(host.home)
+    sizes = (
+        memory_bytes(member_process_in(host.home).pid)[0],
+        memory_bytes(host.process.pid)[0],
+        allocated_bytes(host.home),
+    )
     return Month(round((done - first) / (time.monotonic() - began)), *(round(size / MIB) for size in sizes))
 
 

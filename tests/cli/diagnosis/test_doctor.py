@@ -16,7 +16,7 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.net.certificates import make_self_signed
 from tests.cli.conftest import Command, Outcome
 from tests.diagnosis.doctor.apart_serve import COMMAND
-from tests.failover.conftest import PATIENT
+from tests.failover.conftest import LONG_TIMEOUT_FLAGS
 from tests.server.process import WAIT_S
 from tests.support import wait_for
 
@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.long, pytest.mark.usefixtures("busy_host")]
 def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
     """Three nodes that believe to run on three hosts."""
     directory = tmp_path_factory.mktemp("doctor")
-    with LocalCluster.temporary(command=COMMAND, proxy=False, flags=PATIENT, parent=directory) as cluster:
+    with LocalCluster.temporary(command=COMMAND, proxy=False, flags=LONG_TIMEOUT_FLAGS, parent=directory) as cluster:
         cluster.up()
         yield cluster
 
@@ -125,7 +125,9 @@ def test_doctor_does_not_call_a_member_with_an_untrusted_certificate_missing(raf
     certificate, key = tmp_path / "n3.pem", tmp_path / "n3.key"
     make_self_signed("n3", hosts=["127.0.0.1"], valid_for=timedelta(days=30)).write(certificate, key)
     script = f'exec "$@" --cert-file {certificate} --key-file {key}'
-    with LocalCluster.temporary(command=COMMAND, proxy=False, tls=True, flags=PATIENT, parent=tmp_path) as cluster:
+    with LocalCluster.temporary(
+        command=COMMAND, proxy=False, tls=True, flags=LONG_TIMEOUT_FLAGS, parent=tmp_path
+    ) as cluster:
         cluster.up()
         cluster.stop("n3")
         cluster.use_command("n3", ("sh", "-c", script, "sh", *COMMAND))
@@ -146,7 +148,7 @@ def test_doctor_does_not_call_a_member_with_an_untrusted_certificate_missing(raf
 def test_doctor_distinguishes_a_wrong_peer_url_and_a_member_never_started(
     raftkv: Command, tmp_path: Path, dead_endpoint: str
 ) -> None:
-    with LocalCluster.temporary(command=COMMAND, proxy=False, flags=PATIENT, parent=tmp_path) as cluster:
+    with LocalCluster.temporary(command=COMMAND, proxy=False, flags=LONG_TIMEOUT_FLAGS, parent=tmp_path) as cluster:
         cluster.up()
         endpoints = f"--endpoints={','.join(cluster.endpoints.values())}"
         members = json.loads(raftkv(endpoints, "member", "list", "-w", "json").out)["members"]
@@ -173,7 +175,9 @@ def test_doctor_distinguishes_a_wrong_peer_url_and_a_member_never_started(
 
 
 def test_doctor_reports_members_on_the_same_host_and_in_the_same_zone(raftkv: Command, tmp_path: Path) -> None:
-    with LocalCluster.temporary(proxy=False, flags=(*PATIENT, "--zone", "rack 1"), parent=tmp_path) as cluster:
+    with LocalCluster.temporary(
+        proxy=False, flags=(*LONG_TIMEOUT_FLAGS, "--zone", "rack 1"), parent=tmp_path
+    ) as cluster:
         cluster.up()
         # Members on one host are always in one zone, so that is no finding of its own.
         wait_for(lambda: checks(ask(raftkv, cluster, "--json")) == ["machine"])
@@ -184,7 +188,7 @@ def test_doctor_reports_members_on_the_same_host_and_in_the_same_zone(raftkv: Co
 
 
 def test_doctor_reports_hosts_in_the_same_zone(raftkv: Command, tmp_path: Path) -> None:
-    flags = (*PATIENT, "--zone", "rack 1")
+    flags = (*LONG_TIMEOUT_FLAGS, "--zone", "rack 1")
     with LocalCluster.temporary(command=COMMAND, proxy=False, flags=flags, parent=tmp_path) as cluster:
         cluster.up()
         wait_for(lambda: checks(ask(raftkv, cluster, "--json")) == ["zone"])

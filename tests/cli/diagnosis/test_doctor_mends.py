@@ -15,7 +15,7 @@ import pytest
 from raftkv.lab.cluster import LocalCluster
 from tests.cli.conftest import Command
 from tests.diagnosis.doctor.apart_serve import COMMAND
-from tests.failover.conftest import PATIENT
+from tests.failover.conftest import LONG_TIMEOUT_FLAGS
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -32,7 +32,7 @@ def grow_older(record: Path) -> None:
 
 @pytest.mark.usefixtures("busy_host")
 def test_following_the_advice_of_doctor_makes_an_old_cluster_healthy(raftkv: Command, tmp_path: Path) -> None:
-    with LocalCluster.temporary(command=COMMAND, proxy=False, flags=PATIENT, parent=tmp_path) as cluster:
+    with LocalCluster.temporary(command=COMMAND, proxy=False, flags=LONG_TIMEOUT_FLAGS, parent=tmp_path) as cluster:
         cluster.up()
         cluster.stop(*cluster.names)
         for name in cluster.names:

@@ -19,7 +19,7 @@ from raftkv.errors import Unreachable
 from tests.certificate_files import Authority
 from tests.needs import needs
 from tests.server.process import servers_in
-from tests.state.auth.signing_in import Side
+from tests.state.auth.signing_in import ServerWithUsers
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -71,7 +71,7 @@ def test_a_client_certificate_is_named_before_its_end_until_it_is_renewed(server
 
 def test_a_user_with_the_empty_password_is_named_until_it_gets_another(servers, raftkv):
     endpoint = servers.start().ready().endpoint
-    side = Side(endpoint)
+    side = ServerWithUsers(endpoint)
     side.auth("UserAdd", name="imported", hashedPassword=b64encode(bcrypt.hashpw(b"", bcrypt.gensalt(4))))
 
     wait_for(lambda: "imported" in str(findings(raftkv, "password", "--endpoints", endpoint)), "the finding")

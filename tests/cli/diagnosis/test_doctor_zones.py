@@ -19,7 +19,7 @@ from tests.support import wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("busy_host")]
 
-KEEPING = ("--voters", "3", "--replace-after", "2s")
+REPLACE_VOTERS_FLAGS = ("--voters", "3", "--replace-after", "2s")
 
 
 class Sites:
@@ -123,7 +123,7 @@ def test_each_zone_may_fail_after_adding_starting_and_naming_a_member_and_lettin
 
 @pytest.mark.before_release
 def test_each_of_two_zones_may_fail_after_setting_a_tie_breaker(sites, tmp_path):
-    sites.add("a1 a2 b1", *KEEPING)
+    sites.add("a1 a2 b1", *REPLACE_VOTERS_FLAGS)
     sites.expect("raftkv tie-breaker set URL")
     (tmp_path / "record").mkdir()
 
@@ -133,7 +133,7 @@ def test_each_of_two_zones_may_fail_after_setting_a_tie_breaker(sites, tmp_path)
 
 
 def test_held_votes_are_explained_and_released_by_the_advised_member(sites):
-    sites.add("a1 b1 c1 a2", *KEEPING)
+    sites.add("a1 b1 c1 a2", *REPLACE_VOTERS_FLAGS)
     wait_for(lambda: sites.state().get("spares") == ["a2"])
     assert b"held back" not in sites.run("cluster-size").out
 

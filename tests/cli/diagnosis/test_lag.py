@@ -15,7 +15,7 @@ from raftkv import connect
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.drill import target
 from tests.diagnosis.doctor.late_serve import COMMAND
-from tests.failover.conftest import PATIENT
+from tests.failover.conftest import LONG_TIMEOUT_FLAGS
 from tests.support import WAIT_S, wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("busy_host")]
@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.long, pytest.mark.usefixtures("busy_host")]
 
 @pytest.fixture
 def cluster(tmp_path):
-    flags = (*PATIENT, "--voters", "3")
+    flags = (*LONG_TIMEOUT_FLAGS, "--voters", "3")
     with LocalCluster.temporary(nodes=4, command=COMMAND, proxy=False, flags=flags, parent=tmp_path) as cluster:
         cluster.up()
         yield cluster

@@ -9,7 +9,7 @@ from raftkv.cli.diagnosis import reports
 from raftkv.cli.options import Settings
 from raftkv.net.caller import Caller, Timeouts
 from raftkv.pb import paths
-from tests.server.process import READY, servers_in
+from tests.server.process import READY_LOG_LINE, servers_in
 from tests.support import WAIT_S
 
 
@@ -19,7 +19,7 @@ def test_only_a_request_that_needs_a_login_gets_the_whole_command_timeout(tmp_pa
     monkeypatch.setattr(reports, "DIAL_WAIT_S", WAIT_S)
     with servers_in(tmp_path) as servers:
         node = servers.start()
-        node.wait_for(READY)
+        node.wait_for(READY_LOG_LINE)
         with Caller([node.endpoint], Timeouts(call_s=WAIT_S, dial_s=WAIT_S)) as caller:
             caller.call(paths.USER_ADD, name="root", password="secret")
             caller.call(paths.USER_GRANT_ROLE, user="root", role="root")
@@ -52,7 +52,7 @@ def test_the_usual_timeouts_apply_if_no_endpoint_answers_within_the_short_ones(t
     monkeypatch.setattr(reports, "ANSWER_WAIT_S", 0.3)
     with servers_in(tmp_path) as servers:
         node = servers.start()
-        node.wait_for(READY)
+        node.wait_for(READY_LOG_LINE)
         node.process.send_signal(signal.SIGSTOP)
         threading.Timer(1.0, node.process.send_signal, [signal.SIGCONT]).start()
 

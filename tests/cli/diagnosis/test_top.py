@@ -23,13 +23,15 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import report_pb2
 from tests.cli.conftest import Command
 from tests.diagnosis.doctor.reports import cluster_of, healthy
-from tests.diagnosis.doctor.zoned import Zoned
-from tests.failover.conftest import PATIENT
+from tests.diagnosis.doctor.zoned import ZonedClusterModel
+from tests.failover.conftest import LONG_TIMEOUT_FLAGS
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
-    with LocalCluster.temporary(proxy=False, flags=PATIENT, parent=tmp_path_factory.mktemp("top")) as cluster:
+    with LocalCluster.temporary(
+        proxy=False, flags=LONG_TIMEOUT_FLAGS, parent=tmp_path_factory.mktemp("top")
+    ) as cluster:
         cluster.up()
         yield cluster
 
@@ -94,7 +96,7 @@ def test_top_without_a_terminal_prints_the_cluster_once(raftkv: Command, cluster
 
 def test_top_shows_the_zones_and_which_losses_would_stop_the_cluster() -> None:
     screen = Screen()
-    screen.add(Zoned.of("a1 a2 b1", "c1", down={"c1"}).cluster())
+    screen.add(ZonedClusterModel.of("a1 a2 b1", "c1", down={"c1"}).cluster())
     console = Console(width=140, file=io.StringIO())
 
     console.print(screen.draw())

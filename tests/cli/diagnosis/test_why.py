@@ -16,7 +16,7 @@ import pytest
 
 from raftkv.cli.diagnosis.why import Since
 from tests.cli.conftest import Command, Etcd, Outcome
-from tests.diagnosis.why.flights import Book, captured_lines, elect
+from tests.diagnosis.why.flights import FlightRecordBuilder, captured_lines, elect
 
 
 @pytest.fixture
@@ -74,7 +74,7 @@ def test_why_works_without_the_record_of_the_dead_node(raftkv: Command, data_dir
 
 
 def test_why_tells_which_spare_has_replaced_a_member(raftkv: Command, tmp_path: Path) -> None:
-    book = Book("n1")
+    book = FlightRecordBuilder("n1")
     book.say(time.time(), "voters", 3, promoted=["s1"], demoted=["n3"], gone_s=300.0)
     (tmp_path / "flight").mkdir()
     (tmp_path / "flight" / "0000000000000001.jsonl").write_bytes(b"\n".join(book.lines) + b"\n")
@@ -170,7 +170,7 @@ def test_why_reports_a_torn_record(raftkv: Command, data_dirs: dict[str, Path]) 
 
 
 def test_why_reports_and_corrects_clocks_that_disagree(raftkv: Command, tmp_path: Path) -> None:
-    n1, n2, n3 = Book("n1"), Book("n2"), Book("n3", clock_ahead_s=2.0)
+    n1, n2, n3 = FlightRecordBuilder("n1"), FlightRecordBuilder("n2"), FlightRecordBuilder("n3", clock_ahead_s=2.0)
     elect(1_000_000.0, 1, n1, n2, n3)
     elect(1_000_010.0, 2, n3, n2, n1, leader="n1", silent_ms=300)
     for book in (n1, n2, n3):

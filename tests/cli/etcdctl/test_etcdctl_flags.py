@@ -17,7 +17,7 @@ from raftkv.cli.exits import Exit, Failure
 from raftkv.cli.main import cli, run
 from raftkv.errors import NO_SPACE, ResourceExhausted
 from tests.cli.conftest import Command
-from tests.server.process import Serving, servers_in
+from tests.server.process import ServerProcess, servers_in
 
 pytestmark = pytest.mark.long
 
@@ -123,12 +123,12 @@ def test_every_flag_of_every_command_of_etcdctl_is_accepted() -> None:
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Serving]:
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     with servers_in(tmp_path_factory.mktemp("node")) as servers:
         yield servers.start().ready()
 
 
-def test_get_filters_by_revision_and_reads_streams(node: Serving, raftkv: Command) -> None:
+def test_get_filters_by_revision_and_reads_streams(node: ServerProcess, raftkv: Command) -> None:
     for key in ("a", "b", "c", "a"):
         raftkv("--endpoints", node.endpoint, "put", key, "v")
     get = ("--endpoints", node.endpoint, "get", "a", "d", "--keys-only")
@@ -142,7 +142,7 @@ def test_get_filters_by_revision_and_reads_streams(node: Serving, raftkv: Comman
 
 
 def test_check_datascale_prints_the_used_memory_and_deletes_its_keys(
-    node: Serving, raftkv: Command, monkeypatch: pytest.MonkeyPatch
+    node: ServerProcess, raftkv: Command, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(LOADS, "s", Load(keys=100, writers=10))
 
@@ -165,7 +165,7 @@ def test_check_datascale_cleans_up_if_its_last_measurement_fails(node, raftkv, m
     assert raftkv("--endpoints", node.endpoint, "get", "/check/", "--prefix").out == b""
 
 
-def test_downgrade_is_refused_and_cancelling_it_succeeds(node: Serving, raftkv: Command) -> None:
+def test_downgrade_is_refused_and_cancelling_it_succeeds(node: ServerProcess, raftkv: Command) -> None:
     refused = raftkv("--endpoints", node.endpoint, "downgrade", "validate", "3.6")
     cancelled = raftkv("--endpoints", node.endpoint, "downgrade", "cancel")
 

@@ -12,12 +12,12 @@ from raftkv.cli.printers import EndpointStatus
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
 from tests.cli.conftest import Command, Etcd
-from tests.failover.conftest import PATIENT
+from tests.failover.conftest import LONG_TIMEOUT_FLAGS
 
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[LocalCluster]:
-    with LocalCluster.temporary(nodes=3, proxy=False, flags=PATIENT) as cluster:
+    with LocalCluster.temporary(nodes=3, proxy=False, flags=LONG_TIMEOUT_FLAGS) as cluster:
         cluster.up()
         yield cluster
 

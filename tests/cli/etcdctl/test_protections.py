@@ -22,10 +22,10 @@ from raftkv.cli.etcdctl.holding import KILLED
 from raftkv.system.process import ProcessRef, family_of
 from raftkv.testing import cluster
 from tests.cli.conftest import Command
-from tests.client.bad_network import network_to
+from tests.client.bad_network import relays_to
 from tests.server.process import servers_in
 from tests.service.guards import wait_until_supervised
-from tests.state.auth.signing_in import Side
+from tests.state.auth.signing_in import ServerWithUsers
 from tests.support import PROGRAM_S, free_port, wait_for
 
 pytestmark = pytest.mark.long
@@ -144,7 +144,7 @@ def test_a_command_that_ignores_the_loss_of_its_lock_is_killed(endpoint, raftkv,
 
 def test_a_slow_command_that_is_cut_off_has_ended_when_its_successor_gets_the_lock(endpoint):
     script = "trap 'echo stopping; exec sleep 600' TERM; echo $$; sleep 600 & wait"
-    with network_to([endpoint]) as network, connect(endpoint) as kv:
+    with relays_to([endpoint]) as network, connect(endpoint) as kv:
         command = [sys.executable, "-m", "raftkv", "--endpoints", network.endpoints[0], "lock", "--ttl=4", "cut", "--"]
         with subprocess.Popen([*command, "sh", "-c", script], stdout=subprocess.PIPE) as process:
             first = ProcessRef.of(int(process.stdout.readline()))
@@ -273,8 +273,8 @@ def test_errors_name_the_wrong_port_and_the_denied_user_whose_password_had_crlf(
         urls = (f"--listen-peer-urls=http://{peers}", f"--initial-advertise-peer-urls=http://{peers}")
         at = servers.start(*urls).ready().endpoint
         raftkv("--endpoints", at, "user", "add", "bob", "--interactive=false", stdin=b"secret\r\n")
-        with closing(Side(at)) as side:
-            side.switch_on()
+        with closing(ServerWithUsers(at)) as side:
+            side.enable_auth()
 
         denied = raftkv("--endpoints", at, "--user", "bob:secret", "put", "mode", "red")
         misled = raftkv("--endpoints", peers, "get", "mode")

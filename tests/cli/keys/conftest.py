@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from raftkv import Client, connect
-from tests.cli.conftest import PATIENCE_S, Command, Outcome, running_etcd
+from tests.cli.conftest import LONG_TIMEOUT_S, Command, Outcome, running_etcd
 from tests.server.process import servers_in
 
 
@@ -24,7 +24,7 @@ def endpoint(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
 
 @pytest.fixture
 def kv(endpoint: str) -> Iterator[Client]:
-    with connect(endpoint, timeout=PATIENCE_S) as client:
+    with connect(endpoint, timeout=LONG_TIMEOUT_S) as client:
         client.delete(prefix="")
         yield client
 

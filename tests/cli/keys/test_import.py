@@ -28,7 +28,7 @@ from raftkv.client.values import RangeResult
 from raftkv.errors import DeadlineExceeded
 from raftkv.errors import Outcome as RequestOutcome
 from raftkv.pb.rpc_pb2 import RangeRequest
-from tests.cli.conftest import PATIENCE_S, Command, Outcome, etcdctl
+from tests.cli.conftest import LONG_TIMEOUT_S, Command, Outcome, etcdctl
 from tests.server.process import servers_in
 
 pytestmark = pytest.mark.long
@@ -85,7 +85,7 @@ def test_failed_jobs_keep_their_errors_in_an_import_of_several_transactions(call
     queue = kv.queue("mails", attempts=1)
     for number in range(3):
         queue.put("x" * 600_000, id=f"job{number}")
-        with queue.get(timeout=PATIENCE_S):
+        with queue.get(timeout=LONG_TIMEOUT_S):
             raise ConnectionError
     before, exported = call("queue", "list", "mails").out, call("export").out
     kv.delete(prefix="")
@@ -107,7 +107,7 @@ def test_reading_continues_at_its_revision_after_a_page_was_too_long(kv: Client)
 
     kv.put_many({f"k{number:03}": "" for number in range(100)})
     before = list(kv.range())
-    slow: Any = SimpleNamespace(sender=SimpleNamespace(runner=SimpleNamespace(begin=begin), timeout=PATIENCE_S))
+    slow: Any = SimpleNamespace(sender=SimpleNamespace(runner=SimpleNamespace(begin=begin), timeout=LONG_TIMEOUT_S))
 
     assert list(Stored(slow).keys(b"k", b"l", 0)) == before
 
@@ -145,7 +145,7 @@ def test_an_export_that_a_signal_ends_says_so_in_its_last_line(kv: Client, endpo
         assert export.stdout is not None
         export.stdout.readline()  # The rest does not fit into the pipe.
         export.send_signal(number)
-        out, err = export.communicate(timeout=PATIENCE_S)
+        out, err = export.communicate(timeout=LONG_TIMEOUT_S)
 
     assert out.endswith(b'{"incomplete_export": "interrupted"}\n')
     assert (export.returncode, err) == (Exit.INTERRUPTED, b"Error: interrupted; the export is incomplete\n")
@@ -157,7 +157,7 @@ def test_an_export_under_nohup_goes_on_after_a_hangup(kv, endpoint):
     with started("--endpoints", endpoint, "export", hangup=signal.SIG_IGN) as export:
         first = export.stdout.read(1)
         export.send_signal(signal.SIGHUP)
-        out, _ = export.communicate(timeout=PATIENCE_S)
+        out, _ = export.communicate(timeout=LONG_TIMEOUT_S)
 
     assert (export.returncode, len([json.loads(line) for line in (first + out).splitlines()])) == (0, 20)
 
@@ -178,7 +178,7 @@ def test_an_export_that_fills_the_disk_after_a_whole_line_cannot_be_imported(cal
     kv.put_many({f"p/{at:05}": "v" * 32 for at in range(300)})
     script = f'ulimit -f 10; exec "$0" -B -m raftkv --endpoints {endpoint} export > {tmp_path}/a.jsonl'
 
-    export = subprocess.run(["bash", "-c", script, sys.executable], capture_output=True, timeout=PATIENCE_S)
+    export = subprocess.run(["bash", "-c", script, sys.executable], capture_output=True, timeout=LONG_TIMEOUT_S)
     refused = call("import", f"{tmp_path}/a.jsonl", "--prefix", "p/", "--prune")
 
     assert (export.returncode, refused.code, kv.count()) == (1, Exit.INVALID_INPUT, 300)

@@ -17,9 +17,9 @@ import pytest
 from raftkv import aio, connect
 from raftkv.cli.exits import Exit
 from raftkv.cli.keys.writing import Writer
-from tests.cli.conftest import PATIENCE_S
+from tests.cli.conftest import LONG_TIMEOUT_S
 from tests.cli.keys.test_import import content, lines, undo_of
-from tests.client.in_namespace import NAMESPACE, USER, restrict
+from tests.client.in_namespace import NAMESPACE, USER, add_namespace_user
 from tests.server.process import servers_in
 from tests.state.auth.signing_in import PASSWORD
 
@@ -55,11 +55,11 @@ def fill(kv, app):
     kv.put(f"{app}mode", "blue")
     has_run = threading.Event()
     with kv.every("1s", lambda _run: has_run.set(), name=f"{app}bill", missed="all"):
-        assert has_run.wait(PATIENCE_S)
+        assert has_run.wait(LONG_TIMEOUT_S)
     queue = kv.queue(f"{app}mails", attempts=1)
     for own_id in (None, "failed/once"):
         queue.put("bad", id=own_id)
-        with queue.get(timeout=PATIENCE_S):
+        with queue.get(timeout=LONG_TIMEOUT_S):
             raise ConnectionError
     for own_id in (None, "a/jobs/b"):
         queue.put("now", id=own_id)
@@ -69,7 +69,7 @@ def fill(kv, app):
 def finish(kv, name, count):
     done = []
     for _ in range(count):
-        with kv.queue(name).get(timeout=PATIENCE_S) as job:
+        with kv.queue(name).get(timeout=LONG_TIMEOUT_S) as job:
             done.append(job.text)
     return done
 
@@ -209,7 +209,7 @@ def test_with_jobs_does_not_add_a_job_that_has_changed_its_state(call, kv, app):
     queue = kv.queue(app, attempts=1)
     queue.put("a", id="own")
     exported = call("export").out
-    with queue.get(timeout=PATIENCE_S):
+    with queue.get(timeout=LONG_TIMEOUT_S):
         raise ConnectionError
     compact(kv)
     before = content(kv)
@@ -256,7 +256,7 @@ def test_work_moves_to_a_new_cluster_with_other_keys_and_small_transactions(call
     listing = "queue", "list", f"{app}mails"
     with servers_in(tmp_path) as servers:
         endpoint = servers.start("--max-txn-ops", "8").ready().endpoint
-        with connect(endpoint, timeout=PATIENCE_S) as other:
+        with connect(endpoint, timeout=LONG_TIMEOUT_S) as other:
             other.put("other", "1")
 
             done = raftkv("--endpoints", endpoint, "import", "-", stdin=call("export").out)
@@ -309,7 +309,7 @@ def test_a_revert_puts_back_settings_and_deleted_jobs_but_no_finished_ones(call,
         queue.put(text, id=text)
     revision = str(kv.put(f"{app}ci/jobs/build", "make").revision)
     finish(kv, f"{app}mails", 1)
-    queue.get(timeout=PATIENCE_S).postpone(600)
+    queue.get(timeout=LONG_TIMEOUT_S).postpone(600)
     kv.delete(prefix=f"{app}mails/jobs/")
     kv.delete(f"{app}ci/jobs/build")
 
@@ -390,13 +390,13 @@ def test_with_jobs_restores_a_job_after_setbacks_unless_it_has_finished(call, kv
     queue.put("a", id=own_id)
     exported = call("export").out
     for _ in range(2):
-        SETBACKS[setback](queue, queue.get(timeout=PATIENCE_S))
+        SETBACKS[setback](queue, queue.get(timeout=LONG_TIMEOUT_S))
     if "compacted" in end:
         compact(kv)
     if "finished" in end:
         finish(kv, app, 1)
     elif end != "deleted":
-        queue.get(timeout=PATIENCE_S).fail("x", pause=8, retry=end == "paused")
+        queue.get(timeout=LONG_TIMEOUT_S).fail("x", pause=8, retry=end == "paused")
     kv.delete(prefix=app)
 
     call("import", "-", "--with-jobs", stdin=exported)
@@ -409,7 +409,7 @@ def test_a_job_whose_follow_up_has_its_id_counts_as_finished(call, kv, app, dela
     queue = kv.queue(app)
     queue.put("first", id="own")
     exported = call("export").out
-    queue.get(timeout=PATIENCE_S).done(queue.adding("second", id="own", delay=delay))
+    queue.get(timeout=LONG_TIMEOUT_S).done(queue.adding("second", id="own", delay=delay))
     kv.delete(prefix=app)
 
     call("import", "-", "--with-jobs", stdin=exported)
@@ -420,7 +420,7 @@ def test_a_job_whose_follow_up_has_its_id_counts_as_finished(call, kv, app, dela
 def test_a_failed_job_comes_back_although_a_later_one_with_its_id_has_finished(call, kv, app):
     queue = kv.queue(app)
     queue.put("first", id="own")
-    queue.get(timeout=PATIENCE_S).fail("x", retry=False)
+    queue.get(timeout=LONG_TIMEOUT_S).fail("x", retry=False)
     queue.put("second", id="own")
     exported = call("export").out
     finish(kv, app, 1)
@@ -435,7 +435,7 @@ async def test_jobs_that_were_deleted_while_running_differ_from_those_finished_t
     kv.queue(app).put_many(map(str, range(20)))
     exported = call("export").out
     async with aio.connect(kv.endpoints) as worker:
-        jobs = [await worker.queue(app).get(timeout=PATIENCE_S) for _ in range(20)]
+        jobs = [await worker.queue(app).get(timeout=LONG_TIMEOUT_S) for _ in range(20)]
         await asyncio.gather(*(job.done() for job in jobs[2:]))
         kv.delete(prefix=app)
 
@@ -446,7 +446,7 @@ async def test_jobs_that_were_deleted_while_running_differ_from_those_finished_t
 
 @pytest.fixture
 def new_store(tmp_path):
-    with servers_in(tmp_path) as servers, connect(servers.start().ready().endpoint, timeout=PATIENCE_S) as client:
+    with servers_in(tmp_path) as servers, connect(servers.start().ready().endpoint, timeout=LONG_TIMEOUT_S) as client:
         yield client
 
 
@@ -469,7 +469,7 @@ def test_work_moves_into_a_namespace_of_a_new_cluster_but_is_not_copied_within_i
 def test_a_user_with_one_namespace_moves_jobs_from_elsewhere_to_an_unused_store_only(call, kv, app, raftkv, new_store):
     kv.queue(app).put("a")
     exported, (endpoint,) = call("export").out, new_store.endpoints
-    restrict(endpoint)
+    add_namespace_user(endpoint)
     command = "--endpoints", endpoint, "--user", f"{USER}:{PASSWORD.format(name=USER)}", "import", "-", "--namespace"
 
     assert raftkv(*command, NAMESPACE, stdin=exported).out.startswith(b"1 created")
@@ -514,7 +514,7 @@ def test_a_user_moves_its_namespace_to_a_new_cluster_with_other_tenants(call, kv
     exported, (endpoint,) = call("--namespace", NAMESPACE, "export").out, new_store.endpoints
     without_record = exported.replace(f', "from_namespace": "{NAMESPACE}"'.encode(), b"")
     new_store.put("other", "1")
-    restrict(endpoint)
+    add_namespace_user(endpoint)
     command = "--endpoints", endpoint, "--user", f"{USER}:{PASSWORD.format(name=USER)}", "import", "-", "--namespace"
 
     assert b"--with-jobs adds up to 2" in raftkv(*command, NAMESPACE, stdin=without_record).out

@@ -11,7 +11,7 @@ import pytest
 
 import raftkv
 from tests.certificate_files import Authority
-from tests.server.process import Servers, Serving, servers_in
+from tests.server.process import ServerProcess, Servers, servers_in
 from tests.support import wait_for
 
 
@@ -21,7 +21,7 @@ def servers(tmp_path):
         yield started
 
 
-def start(servers: Servers, name: str, *flags: str, environment: dict[str, str] | None = None) -> Serving:
+def start(servers: Servers, name: str, *flags: str, environment: dict[str, str] | None = None) -> ServerProcess:
     client, peer = servers.ports(2)
     return servers.run(
         *("--name", name, "--data-dir", str(servers.directory / name)),

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 import raftkv
 import raftkv.aio
 from raftkv.client.threads.forwarding import settled
-from tests.client.bad_network import network_to, no_name_server
+from tests.client.bad_network import no_name_server, relays_to
 
 TROUBLES = ("no name server", "narrow", "refused", "distant", "preface-only")
 VALUE_BYTES = 1_000_000
@@ -35,7 +35,7 @@ class BadNetwork:
     async def run(self):
         """Return the faults that a busy host could also cause. Others are exceptions."""
         connect = raftkv.aio.connect if self.is_async else raftkv.connect
-        with network_to(self.servers) as self.network, ExitStack() as troubles:
+        with relays_to(self.servers) as self.network, ExitStack() as troubles:
             self.near = connect(self.all_endpoints, timeout=self.timeout)
             self.kv = connect(self.network.endpoints, timeout=self.timeout)
             try:

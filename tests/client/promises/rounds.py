@@ -23,7 +23,7 @@ import click
 import raftkv
 import raftkv.testing
 from raftkv.client.coordination import lease_calls
-from tests.client.balancer import one_address
+from tests.client.balancer import load_balancer
 from tests.client.promises import program
 from tests.client.promises.steps import TTL_S
 
@@ -40,7 +40,7 @@ class Round:
 
     async def run(self):
         balancing = Random(self.seeds[0])
-        async with one_address(lambda: balancing.choice(self.ready)) as address:
+        async with load_balancer(lambda: balancing.choice(self.ready)) as address:
             try:
                 self.start(address)
                 await asyncio.to_thread(self.lead)

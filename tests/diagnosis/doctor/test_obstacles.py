@@ -13,7 +13,7 @@ from raftkv.diagnosis.doctor.summary import examine, summary
 from raftkv.diagnosis.doctor.tie_breaker import described
 from raftkv.net.hindrance import FailureKind
 from tests.diagnosis.doctor.reports import REFUSED, SILENT, cluster_of, healthy, mentions, without
-from tests.diagnosis.doctor.zoned import Zoned
+from tests.diagnosis.doctor.zoned import ZonedClusterModel
 
 TOO_EARLY = Trouble("certificate is not yet valid", FailureKind.TLS)
 
@@ -29,7 +29,7 @@ def cut(reports, one, other, *, is_hiccup=False):
 
 
 def test_the_doctor_names_the_link_that_the_loss_of_a_zone_would_need():
-    finding = found(cut(Zoned.of("a1 b1 c1").reports(), "b1", "c1"))["zone"]
+    finding = found(cut(ZonedClusterModel.of("a1 b1 c1").reports(), "b1", "c1"))["zone"]
 
     assert finding.what == "the loss of zone a would stop the cluster"
     assert finding.mend == "repair the link between b1 and c1"
@@ -50,7 +50,7 @@ def test_the_doctor_names_the_link_that_prevents_an_election():
 
 
 def test_a_link_that_no_loss_of_a_zone_needs_is_only_a_warning():
-    cluster = cut(Zoned.of("a1 a2 b1 b2 c1", wanted=5).reports(), "a2", "b1")
+    cluster = cut(ZonedClusterModel.of("a1 a2 b1 b2 c1", wanted=5).reports(), "a2", "b1")
 
     assert (list(found(cluster)), cluster.fatal_zones, cluster.spare) == (["link"], [], 1)
 
@@ -64,7 +64,7 @@ def test_a_hiccup_leaves_the_verdict_green_but_delays_a_deliberate_stop():
 
 
 def sites_with_a_full_record(**more):
-    reports = Zoned.of("a1 a2 b1 b2", wanted=4, has_tie_breaker=True, **more).reports()
+    reports = ZonedClusterModel.of("a1 a2 b1 b2", wanted=4, has_tie_breaker=True, **more).reports()
     for report in reports.values():
         report.tie_breaker.unwritable = "database space exceeded"
     return cluster_of(reports)
@@ -114,7 +114,7 @@ def test_visible_causes_precede_the_offer_to_force_a_new_cluster(trouble, beginn
     ("down", "outage"), [("c1", "zone c is down"), ("b1 b2", "zone b is down"), ("b1 b2 c1", None), ("b1", None)]
 )
 def test_a_zone_that_is_down_is_the_first_finding(down, outage):
-    state = summary(Zoned.of("a1 a2 b1 b2 c1", wanted=5, down=set(down.split())).cluster())
+    state = summary(ZonedClusterModel.of("a1 a2 b1 b2 c1", wanted=5, down=set(down.split())).cluster())
     first = state["findings"][0]
 
     assert state["zones"]["outage"] == outage
@@ -122,14 +122,14 @@ def test_a_zone_that_is_down_is_the_first_finding(down, outage):
 
 
 def test_a_zone_whose_member_fails_the_tls_handshake_is_not_down():
-    reports = Zoned.of("a1 b1 c1").reports()
+    reports = ZonedClusterModel.of("a1 b1 c1").reports()
     without("c1", reports, TOO_EARLY)
 
     assert "zone-down" not in found(cluster_of(reports))
 
 
 def test_three_of_five_voters_tolerate_a_failure_after_the_advised_cluster_size():
-    zoned = Zoned.of("a1 a2 b1 b2 c1", wanted=5, down={"b1", "b2"})
+    zoned = ZonedClusterModel.of("a1 a2 b1 b2 c1", wanted=5, down={"b1", "b2"})
     assert mentions(found(zoned.cluster())["quorum"].mend, "set 5 again", "raftkv cluster-size 3")
 
     zoned.follow("raftkv cluster-size 3")
@@ -138,4 +138,4 @@ def test_three_of_five_voters_tolerate_a_failure_after_the_advised_cluster_size(
 
 
 def test_two_of_three_voters_get_no_advice_to_shrink():
-    assert "cluster-size" not in found(Zoned.of("a1 b1 c1", down={"c1"}).cluster())["quorum"].mend
+    assert "cluster-size" not in found(ZonedClusterModel.of("a1 b1 c1", down={"c1"}).cluster())["quorum"].mend

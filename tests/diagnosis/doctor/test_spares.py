@@ -14,7 +14,7 @@ from raftkv.diagnosis.doctor.summary import examine, summary
 from raftkv.diagnosis.why.timeline import merge
 from raftkv.pb import report_pb2
 from tests.diagnosis.doctor.reports import NOW, REFUSED, cluster_of, healthy, mentions, without
-from tests.diagnosis.why.flights import Book
+from tests.diagnosis.why.flights import FlightRecordBuilder
 
 
 def with_spare(**fields: object) -> dict[str, report_pb2.NodeReport]:
@@ -51,7 +51,7 @@ def test_the_doctor_announces_which_spare_replaces_a_lost_member() -> None:
 def test_the_doctor_says_which_spare_has_replaced_a_member_that_has_not_come_back() -> None:
     reports = with_spare(ready=[])
     without("s1", reports)
-    n1 = Book("n1").say(NOW - 720, "voters", 3, promoted=["n3"], demoted=["s1"], gone_s=300.0)
+    n1 = FlightRecordBuilder("n1").say(NOW - 720, "voters", 3, promoted=["n3"], demoted=["s1"], gone_s=300.0)
     cluster = cluster_of(reports, {4: REFUSED})
 
     found = examine(replace(cluster, replaced=replacements(merge([n1.record()]), NOW)))
@@ -60,7 +60,7 @@ def test_the_doctor_says_which_spare_has_replaced_a_member_that_has_not_come_bac
 
 
 def test_a_member_that_has_come_back_no_longer_counts_as_replaced() -> None:
-    n1 = Book("n1").say(NOW - 720, "voters", 3, promoted=[], demoted=["n3"], gone_s=300.0)
+    n1 = FlightRecordBuilder("n1").say(NOW - 720, "voters", 3, promoted=[], demoted=["n3"], gone_s=300.0)
     assert replacements(merge([n1.record()]), NOW) == {"n3": "it lost its vote 12 min ago"}
 
     n1.say(NOW - 60, "peer", 3, peer="n3", state="connected")

@@ -19,7 +19,7 @@ from raftkv.diagnosis.doctor import zone_advice
 from raftkv.diagnosis.doctor.quorum import may_stop
 from raftkv.diagnosis.doctor.summary import examine, summary
 from tests.diagnosis.doctor.reports import cluster_of, healthy, mentions, without
-from tests.diagnosis.doctor.zoned import Zoned
+from tests.diagnosis.doctor.zoned import ZonedClusterModel
 
 
 def test_absent_member_keeps_the_zone_that_any_other_member_reports() -> None:
@@ -43,9 +43,9 @@ def found(cluster):
 @pytest.mark.parametrize(
     "model",
     [
-        Zoned.of("a1 b1 c1", "a2"),
-        Zoned.of("a1 a2 b1 b2 c1", wanted=5),
-        Zoned.of("a1 a2 b1 b2", wanted=4, has_tie_breaker=True),
+        ZonedClusterModel.of("a1 b1 c1", "a2"),
+        ZonedClusterModel.of("a1 a2 b1 b2 c1", wanted=5),
+        ZonedClusterModel.of("a1 a2 b1 b2", wanted=4, has_tie_breaker=True),
     ],
 )
 def test_cluster_that_survives_each_zone_is_healthy(model):
@@ -55,7 +55,7 @@ def test_cluster_that_survives_each_zone_is_healthy(model):
 
 
 def test_cluster_without_zones_or_in_one_zone_is_not_judged_by_zones():
-    one_zone = Zoned.of("a1 a2 a3").cluster()
+    one_zone = ZonedClusterModel.of("a1 a2 a3").cluster()
 
     assert summary(cluster_of(healthy()))["zones"] is summary(one_zone)["zones"] is None
     assert [one.what for one in examine(one_zone)] == ["a1, a2 and a3 are in the same zone (a)"]
@@ -65,7 +65,7 @@ def test_cluster_without_zones_or_in_one_zone_is_not_judged_by_zones():
     ("names", "code", "text"), [("a1 a2 a3", 0, "all are in zone a"), ("a1 a2 b1", 2, "loss of zone a would stop")]
 )
 def test_pods_of_the_manifest_get_a_finding_only_if_they_have_several_zones(capsys, names, code, text):
-    reports = Zoned.of(names).reports()
+    reports = ZonedClusterModel.of(names).reports()
     for report in reports.values():
         for member in report.members:
             member.clientURLs[:] = [f"http://{member.name}.raftkv-peers.default.svc:2379"]
@@ -75,20 +75,20 @@ def test_pods_of_the_manifest_get_a_finding_only_if_they_have_several_zones(caps
 
 
 def test_letter_case_and_outer_spaces_make_no_other_zone():
-    cluster = Zoned.of("a1 a2 b1", labels={"a1": "Berlin", "a2": "berlin ", "b1": "hamburg"}).cluster()
+    cluster = ZonedClusterModel.of("a1 a2 b1", labels={"a1": "Berlin", "a2": "berlin ", "b1": "hamburg"}).cluster()
 
     assert found(cluster)["zone"].what == "the loss of zone berlin would stop the cluster"
 
 
 def test_voter_without_a_zone_is_named_and_counts_as_lost_with_each_zone():
-    cluster = Zoned.of("a1 b1 c1", labels={"c1": ""}).cluster()
+    cluster = ZonedClusterModel.of("a1 b1 c1", labels={"c1": ""}).cluster()
 
     assert cluster.fatal_zones == ["a", "b"]
     assert {found(cluster)[check].mend for check in ("zone", "no-zone")} == {"restart c1 with --zone ZONE"}
 
 
 def test_absent_member_whose_zone_nobody_reports_is_to_be_started():
-    findings = found(Zoned.of("a1 a2 b1", "c1", labels={"c1": ""}, down={"c1"}).cluster())
+    findings = found(ZonedClusterModel.of("a1 a2 b1", "c1", labels={"c1": ""}, down={"c1"}).cluster())
 
     assert "no-zone" not in findings
     assert findings["zone"].mend == "start c1 again"
@@ -97,16 +97,16 @@ def test_absent_member_whose_zone_nobody_reports_is_to_be_started():
 @pytest.mark.parametrize(
     ("model", "advice"),
     [
-        (Zoned.of("a1 a2 b1", "c1"), "wait: c1 votes instead of a2 in 50 s"),
-        (Zoned.of("a1 a2 b1", "c1 c2", down={"c1", "c2"}), "start c1 and c2 again"),
-        (Zoned.of("a1 a2 b1 b2 c1", wanted=5, down={"c1"}), "start c1 again"),
+        (ZonedClusterModel.of("a1 a2 b1", "c1"), "wait: c1 votes instead of a2 in 50 s"),
+        (ZonedClusterModel.of("a1 a2 b1", "c1 c2", down={"c1", "c2"}), "start c1 and c2 again"),
+        (ZonedClusterModel.of("a1 a2 b1 b2 c1", wanted=5, down={"c1"}), "start c1 again"),
         (
-            Zoned.of("a1 a2 b1 b2 c1", wanted=5, down={"b2"}),
+            ZonedClusterModel.of("a1 a2 b1 b2 c1", wanted=5, down={"b2"}),
             "start b2 again, or wait: a2 and b2 become spares in 4 min",
         ),
-        (Zoned.of("a1 a2 b1", "c1", replace_after_s=0), "raftkv cluster-size --replace-after 5m"),
-        (Zoned.of("a1 a2 a3 b1 c1", wanted=0), "raftkv cluster-size 3"),
-        (Zoned.of("a1 a2 b1 b2", "c1", wanted=0), "raftkv member promote c1"),
+        (ZonedClusterModel.of("a1 a2 b1", "c1", replace_after_s=0), "raftkv cluster-size --replace-after 5m"),
+        (ZonedClusterModel.of("a1 a2 a3 b1 c1", wanted=0), "raftkv cluster-size 3"),
+        (ZonedClusterModel.of("a1 a2 b1 b2", "c1", wanted=0), "raftkv member promote c1"),
     ],
 )
 def test_advice_is_the_least_harmful_step(model, advice):
@@ -114,14 +114,16 @@ def test_advice_is_the_least_harmful_step(model, advice):
 
 
 def test_waiting_for_a_replacement_is_advised_only_if_each_zone_may_fail_afterwards():
-    elsewhere, beside = (found(Zoned.of("a1 b1 c1", spare, down={"c1"}).cluster()) for spare in ("a2", "c2"))
+    elsewhere, beside = (
+        found(ZonedClusterModel.of("a1 b1 c1", spare, down={"c1"}).cluster()) for spare in ("a2", "c2")
+    )
 
     assert elsewhere["quorum"].mend == "start c1 again"
     assert mentions(beside["quorum"].mend, "start c1 again, or wait", "c2 replaces it")
 
 
 def test_may_stop_does_not_wait_for_a_vote_that_is_held_back():
-    reports = Zoned.of("a1 b1 c1", "a2", wanted=5).reports()
+    reports = ZonedClusterModel.of("a1 b1 c1", "a2", wanted=5).reports()
     reports["a1"].spares.held_back.append(4)
     cluster = cluster_of(reports)
 
@@ -130,14 +132,14 @@ def test_may_stop_does_not_wait_for_a_vote_that_is_held_back():
 
 
 def test_voters_on_one_host_are_not_replaced_if_a_vote_moves_to_another_zone():
-    reports = Zoned.of("a1 a2 b1", "c1").reports()
+    reports = ZonedClusterModel.of("a1 a2 b1", "c1").reports()
     reports["a2"].machine.id = reports["a1"].machine.id
 
     assert found(cluster_of(reports))["machine"].mend.startswith("wait: c1 votes")
 
 
 def test_zone_must_not_fail_if_the_other_one_cannot_read_the_tie_breaker():
-    reports = Zoned.of("a1 a2 b1 b2", wanted=4, has_tie_breaker=True).reports()
+    reports = ZonedClusterModel.of("a1 a2 b1 b2", wanted=4, has_tie_breaker=True).reports()
     reports["b1"].tie_breaker.trouble = reports["b2"].tie_breaker.trouble = "not mounted"
     cluster = cluster_of(reports)
 
@@ -153,7 +155,7 @@ def test_zone_must_not_fail_if_the_other_one_cannot_read_the_tie_breaker():
     ],
 )
 def test_doctor_says_which_votes_are_held_back(spares, down, advice):
-    reports = Zoned.of("a1 b1 c1", spares, wanted=5, down=down).reports()
+    reports = ZonedClusterModel.of("a1 b1 c1", spares, wanted=5, down=down).reports()
     reports["a1"].spares.held_back[:] = [4, 5]
     cluster = cluster_of(reports)
 
@@ -168,7 +170,7 @@ def test_doctor_says_which_votes_are_held_back(spares, down, advice):
     [({}, [4], "held back", 0), ({"a2": ""}, [], "a2 has no zone", 0), ({"c1": ""}, [], "c1 has no zone", 2)],
 )
 def test_notes_about_zones_fail_no_script_while_each_zone_may_fail(labels, held, told, code, capsys):
-    reports = Zoned.of("a1 b1 c1", "a2", wanted=3 + len(held), labels=labels).reports()
+    reports = ZonedClusterModel.of("a1 b1 c1", "a2", wanted=3 + len(held), labels=labels).reports()
     reports["a1"].spares.held_back[:] = held
     cluster = cluster_of(reports)
 
@@ -186,7 +188,7 @@ def small_clusters(layout):
     for voters, down, wanted, after_s, has_tie_breaker in product(
         voter_sets, [(), *combinations(others, 1)], (0, 2, 3, 5), (0, 300), (False, True)
     ):
-        yield Zoned([leader, *others], {leader, *voters}, set(down), {}, wanted, after_s, has_tie_breaker)
+        yield ZonedClusterModel([leader, *others], {leader, *voters}, set(down), {}, wanted, after_s, has_tie_breaker)
 
 
 @pytest.mark.long

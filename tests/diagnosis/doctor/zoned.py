@@ -12,7 +12,7 @@ from tests.diagnosis.doctor.reports import NOW, cluster_of, healthy, without
 
 
 @dataclass
-class Zoned:
+class ZonedClusterModel:
     """A member's zone is its first letter, which it reports unless `labels` has another. The first member leads."""
 
     names: list[str]

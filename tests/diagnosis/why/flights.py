@@ -34,7 +34,7 @@ def timeline(name: str, *, without: str = "") -> Timeline:
     return merge(captured(name, without=without))
 
 
-class Book:
+class FlightRecordBuilder:
     """One node's hand-written record: `book.say(12.5, "leader", 3, leader="n1")`."""
 
     def __init__(self, node: str, *, clock_ahead_s: float = 0.0) -> None:
@@ -44,7 +44,7 @@ class Book:
             json.dumps({"kind": "record", "name": node, "member_id": f"{ord(node[-1]):x}", "cluster_id": "c"}).encode()
         ]
 
-    def say(self, at: float, kind: str, term: int, **fields: Any) -> Book:
+    def say(self, at: float, kind: str, term: int, **fields: Any) -> FlightRecordBuilder:
         """Add an event at this true time, with the time stamp of the node's clock."""
         event = {"seq": len(self.lines), "run": 1, "at": at + self.clock_ahead_s, "kind": kind, "term": term, **fields}
         self.lines.append(json.dumps(event).encode())
@@ -54,7 +54,14 @@ class Book:
         return parse_record(self.lines, source=self.node, reader=reader)
 
 
-def elect(at: float, term: int, winner: Book, *voters: Book, cause: str = "silence", **evidence: Any) -> float:
+def elect(
+    at: float,
+    term: int,
+    winner: FlightRecordBuilder,
+    *voters: FlightRecordBuilder,
+    cause: str = "silence",
+    **evidence: Any,
+) -> float:
     """Add a whole election to all records; messages take a millisecond. Returns when the leader was elected."""
     winner.say(at, "campaign", term - 1, for_term=term, pre_vote=True, cause=cause, **evidence)
     for voter in voters:

@@ -13,7 +13,7 @@ from raftkv.diagnosis.why import narration
 from raftkv.diagnosis.why.explanation import Cause, Failover
 from raftkv.diagnosis.why.incidents import absences, failovers
 from raftkv.diagnosis.why.timeline import Timeline, merge
-from tests.diagnosis.why.flights import Book, elect, timeline
+from tests.diagnosis.why.flights import FlightRecordBuilder, elect, timeline
 
 NOW = 1_000_000.0
 
@@ -157,15 +157,15 @@ def test_the_absence_of_a_leader_is_reported_once() -> None:
 # Hand-written records
 
 
-def led_by_n1() -> tuple[Book, Book, Book]:
-    books = (Book("n1"), Book("n2"), Book("n3"))
+def led_by_n1() -> tuple[FlightRecordBuilder, FlightRecordBuilder, FlightRecordBuilder]:
+    books = (FlightRecordBuilder("n1"), FlightRecordBuilder("n2"), FlightRecordBuilder("n3"))
     for book in books:
         book.say(NOW - 1.0, "start", 0)
     elect(NOW, 1, *books)
     return books
 
 
-def merged(*books: Book) -> Timeline:
+def merged(*books: FlightRecordBuilder) -> Timeline:
     return merge([book.record() for book in books])
 
 
@@ -313,7 +313,7 @@ def test_the_records_of_a_minority_do_not_prove_that_there_is_no_leader() -> Non
 
 
 def test_a_joining_member_is_not_reported_as_a_start_of_the_cluster() -> None:
-    n4 = Book("n4").say(NOW, "start", 0).say(NOW + 0.1, "leader", 57, leader="n1", role="follower")
+    n4 = FlightRecordBuilder("n4").say(NOW, "start", 0).say(NOW + 0.1, "leader", 57, leader="n1", role="follower")
 
     assert failovers(merged(n4)) == []
 
@@ -371,7 +371,7 @@ def test_a_short_pause_is_not_the_cause_of_a_long_silence() -> None:
 
 
 def test_disk_problems_from_before_an_election_are_taken_into_account() -> None:
-    n1, n2, n3 = Book("n1"), Book("n2"), Book("n3")
+    n1, n2, n3 = FlightRecordBuilder("n1"), FlightRecordBuilder("n2"), FlightRecordBuilder("n3")
     n1.say(NOW - 5.0, "health", 0, severity="full", reasons="3 MiB are free on the disk")
     elect(NOW, 1, n1, n2, n3)
     n1.say(NOW + 0.2, "transfer", 1, state="begun", target="n2")
@@ -400,7 +400,7 @@ def test_a_node_that_returns_after_the_next_failover_is_reported_separately() ->
 
 
 def test_a_stopped_single_node_transferred_no_leadership() -> None:
-    alone = Book("n1").say(NOW, "start", 0).say(NOW + 1, "leader", 1, leader="n1", role="leader")
+    alone = FlightRecordBuilder("n1").say(NOW, "start", 0).say(NOW + 1, "leader", 1, leader="n1", role="leader")
     alone.say(NOW + 9, "stopping", 1).say(NOW + 9.1, "stopped", 1)
     alone.say(NOW + 20, "start", 1, previous={"ended": "stopped"}).say(
         NOW + 21, "leader", 2, leader="n1", role="leader"
@@ -411,7 +411,7 @@ def test_a_stopped_single_node_transferred_no_leadership() -> None:
 
 
 def test_a_killed_single_node_is_reported_as_dead() -> None:
-    alone = Book("n1").say(NOW, "start", 0).say(NOW + 1, "leader", 1, leader="n1", role="leader")
+    alone = FlightRecordBuilder("n1").say(NOW, "start", 0).say(NOW + 1, "leader", 1, leader="n1", role="leader")
     alone.say(NOW + 20, "start", 1, previous={"ended": "without a stop"})
     alone.say(NOW + 21, "leader", 2, leader="n1", role="leader")
 
@@ -429,7 +429,7 @@ def test_a_removed_member_is_not_reported_as_absent() -> None:
 
 
 def test_records_that_start_late_do_not_begin_with_a_failover() -> None:
-    n1, n2, n3 = Book("n1"), Book("n2"), Book("n3")
+    n1, n2, n3 = FlightRecordBuilder("n1"), FlightRecordBuilder("n2"), FlightRecordBuilder("n3")
     elect(NOW, 57, n1, n2, n3)
     elect(NOW + 20.0, 58, n2, n3, n1, leader="n1", silent_ms=300)
 
@@ -452,7 +452,7 @@ def test_every_recorded_event_has_a_description() -> None:
 
 
 def test_an_unknown_event_is_printed_with_all_its_fields() -> None:
-    book = Book("n1").say(NOW, "flux", 3, capacitor="full")
+    book = FlightRecordBuilder("n1").say(NOW, "flux", 3, capacitor="full")
 
     (event,) = merged(book).events
 
@@ -460,7 +460,7 @@ def test_an_unknown_event_is_printed_with_all_its_fields() -> None:
 
 
 def test_repeated_events_are_counted() -> None:
-    book = Book("n1").say(NOW, "peer", 1, peer="n2", state="lost", reason="Socket closed", again=17)
+    book = FlightRecordBuilder("n1").say(NOW, "peer", 1, peer="n2", state="lost", reason="Socket closed", again=17)
 
     (event,) = merged(book).events
 
@@ -487,7 +487,7 @@ def test_durations_are_printed_with_suitable_precision(seconds: float, text: str
 
 
 def test_a_leader_that_was_replaced_for_its_link_did_not_step_down() -> None:
-    n1, n2, n3 = Book("n1"), Book("n2"), Book("n3")
+    n1, n2, n3 = FlightRecordBuilder("n1"), FlightRecordBuilder("n2"), FlightRecordBuilder("n3")
     elect(1.0, 1, n1, n2, n3)
     n2.say(10.0, "objection", 1, peer="n1")
     elect(10.001, 2, n2, n3, cause="leader gone", leader="n1", objects=True, links={"n1": "up", "n3": "up"})
@@ -500,7 +500,7 @@ def test_a_leader_that_was_replaced_for_its_link_did_not_step_down() -> None:
 
 
 def test_a_takeover_with_the_tie_breaker_is_told() -> None:
-    n1, n2 = Book("n1"), Book("n2")
+    n1, n2 = FlightRecordBuilder("n1"), FlightRecordBuilder("n2")
     elect(1.0, 1, n1, n2)
     n2.say(10.000, "peer", 1, peer="n1", state="lost", reason="Connection reset by peer", heard_ms=20)
     n2.say(10.001, "peer", 1, peer="n1", state="dead", reason="it refuses connections")
@@ -516,7 +516,7 @@ def test_a_takeover_with_the_tie_breaker_is_told() -> None:
 
 
 def test_a_leader_that_continues_without_half_of_the_voters_is_told() -> None:
-    n1, n2 = Book("n1"), Book("n2")
+    n1, n2 = FlightRecordBuilder("n1"), FlightRecordBuilder("n2")
     n1.say(0.5, "members", 0, voters=["n1", "n2"])
     elect(1.0, 1, n1, n2)
     n1.say(10.000, "peer", 1, peer="n2", state="lost", reason="Connection reset by peer", heard_ms=20)
@@ -533,9 +533,9 @@ def test_a_leader_that_continues_without_half_of_the_voters_is_told() -> None:
     )
 
 
-def without_record() -> tuple[Book, Book]:
+def without_record() -> tuple[FlightRecordBuilder, FlightRecordBuilder]:
     """n1 dies, and n2 cannot reach the tie-breaker's record."""
-    n1, n2 = Book("n1"), Book("n2")
+    n1, n2 = FlightRecordBuilder("n1"), FlightRecordBuilder("n2")
     elect(1.0, 1, n1, n2)
     n2.say(10.000, "peer", 1, peer="n1", state="lost", reason="Connection reset by peer", heard_ms=20)
     n2.say(10.001, "peer", 1, peer="n1", state="dead", reason="it refuses connections")
@@ -576,7 +576,7 @@ def test_an_outage_lasts_until_the_election_even_if_the_old_leader_returned_befo
 @pytest.mark.long
 def test_a_node_without_the_tie_breaker_record_is_no_cause_if_another_node_won_with_it() -> None:
     n1, n2 = without_record()
-    n3 = Book("n3").say(1.1, "leader", 1, leader="n1", role="follower")
+    n3 = FlightRecordBuilder("n3").say(1.1, "leader", 1, leader="n1", role="follower")
     n3.say(10.004, "campaign", 2, for_term=2, pre_vote=False, cause="pre-votes")
     n3.say(10.005, "tie-break", 2, state="won", for_term=2, half=["n3", "n4"])
     n3.say(10.006, "leader", 2, leader="n3", role="leader")
@@ -584,14 +584,14 @@ def test_a_node_without_the_tie_breaker_record_is_no_cause_if_another_node_won_w
     assert last(merged(n1, n2, n3)).recordless == ()
 
 
-def lose(at: float, peer: str, *books: Book) -> None:
+def lose(at: float, peer: str, *books: FlightRecordBuilder) -> None:
     """Add the death of `peer` to the records of the others."""
     for book in books:
         book.say(at, "peer", 1, peer=peer, state="lost", reason="Connection reset by peer", heard_ms=20)
         book.say(at + 0.001, "peer", 1, peer=peer, state="dead", reason="it refuses connections")
 
 
-def continue_with(at: float, leader: Book, *others: Book) -> None:
+def continue_with(at: float, leader: FlightRecordBuilder, *others: FlightRecordBuilder) -> None:
     """Let the leader continue with half of the voters in term 2, after 10 ms."""
     half = [leader.node, *(book.node for book in others)]
     leader.say(at, "campaign", 2, for_term=2, pre_vote=False, cause="tie")
@@ -600,7 +600,7 @@ def continue_with(at: float, leader: Book, *others: Book) -> None:
 
 
 def test_only_the_last_loss_before_a_takeover_counts_for_its_duration() -> None:
-    n1, n2, n3, n4 = (Book(name) for name in ("n1", "n2", "n3", "n4"))
+    n1, n2, n3, n4 = (FlightRecordBuilder(name) for name in ("n1", "n2", "n3", "n4"))
     n1.say(0.5, "members", 0, voters=["n1", "n2", "n3", "n4"])
     elect(1.0, 1, n1, n2, n3, n4)
     lose(10.0, "n3", n1, n2)
@@ -614,7 +614,7 @@ def test_only_the_last_loss_before_a_takeover_counts_for_its_duration() -> None:
 
 
 def test_a_member_that_had_lost_its_vote_is_no_cause_of_a_takeover() -> None:
-    n1, n2, n3 = Book("n1"), Book("n2"), Book("n3")
+    n1, n2, n3 = FlightRecordBuilder("n1"), FlightRecordBuilder("n2"), FlightRecordBuilder("n3")
     elect(1.0, 1, n1, n2, n3)
     lose(10.0, "n3", n1, n2)
     n1.say(15.0, "members", 1, voters=["n1", "n2"], learners=["n3"])
@@ -626,7 +626,7 @@ def test_a_member_that_had_lost_its_vote_is_no_cause_of_a_takeover() -> None:
 
 
 def test_no_duration_is_told_for_a_takeover_if_the_lost_member_hung() -> None:
-    n1, n2 = Book("n1"), Book("n2")
+    n1, n2 = FlightRecordBuilder("n1"), FlightRecordBuilder("n2")
     elect(1.0, 1, n1, n2)
     continue_with(30.0, n1)
 
@@ -634,13 +634,13 @@ def test_no_duration_is_told_for_a_takeover_if_the_lost_member_hung() -> None:
     assert last(merged(n1, n2)).outage_s is None
 
 
-def step_down(at: float, leader: Book, **links: str) -> None:
+def step_down(at: float, leader: FlightRecordBuilder, **links: str) -> None:
     heard_ms = dict.fromkeys(links, 300)
     leader.say(at, "step-down", 1, role="leader", from_term=1, cause="no quorum", links=links, heard_ms=heard_ms)
 
 
 def test_a_leader_whose_follower_died_is_not_reported_as_cut_off() -> None:
-    n1, n2 = Book("n1"), Book("n2")
+    n1, n2 = FlightRecordBuilder("n1"), FlightRecordBuilder("n2")
     n2.say(0.5, "members", 0, voters=["n1", "n2"])
     elect(1.0, 1, n2, n1)
     lose(10.0, "n1", n2)
@@ -671,7 +671,7 @@ def test_a_leader_whose_followers_hung_is_not_reported_as_cut_off() -> None:
 
 @pytest.mark.long
 def test_a_restarted_leader_does_not_know_whether_others_led_while_it_was_down() -> None:
-    n1, n2 = Book("n1"), Book("n2")
+    n1, n2 = FlightRecordBuilder("n1"), FlightRecordBuilder("n2")
     elect(1.0, 1, n2, n1)
     n2.say(10.0, "start", 1, previous={"ended": "without a stop"}, voters=["n1", "n2"])
     n2.say(10.5, "campaign", 1, for_term=2, pre_vote=True, cause="silence")
@@ -682,7 +682,7 @@ def test_a_restarted_leader_does_not_know_whether_others_led_while_it_was_down()
 
 
 def test_a_candidate_that_gives_up_is_not_the_beginning_of_an_outage() -> None:
-    n1, n2 = Book("n1"), Book("n2")
+    n1, n2 = FlightRecordBuilder("n1"), FlightRecordBuilder("n2")
     elect(1.0, 1, n2, n1)
     n2.say(10.0, "start", 1, previous={"ended": "without a stop"})
     n2.say(20.0, "step-down", 3, role="candidate", from_term=2, cause="later term", by="n1")
@@ -700,7 +700,7 @@ def test_a_leader_that_refused_connections_is_not_reported_as_hung() -> None:
 
 def test_a_member_that_dies_twice_was_away_twice_even_if_its_record_was_lost() -> None:
     """n2 came back without its data each time, as a new member whose name n1 did not know yet."""
-    n1, n2 = Book("n1"), Book("n2").say(33.0, "start", 0)
+    n1, n2 = FlightRecordBuilder("n1"), FlightRecordBuilder("n2").say(33.0, "start", 0)
     for died_at, member in ((10.0, "aa"), (30.0, "bb")):
         lose(died_at, "n2", n1)
         n1.say(died_at + 3.0, "peer", 1, peer=member, state="connected")
@@ -710,7 +710,7 @@ def test_a_member_that_dies_twice_was_away_twice_even_if_its_record_was_lost() -
 
 
 def test_a_member_that_refused_connections_while_it_was_running_was_not_down() -> None:
-    n1, n2 = Book("n1"), Book("n2").say(1.0, "start", 0)
+    n1, n2 = FlightRecordBuilder("n1"), FlightRecordBuilder("n2").say(1.0, "start", 0)
     lose(10.0, "n2", n1)
     n1.say(12.0, "peer", 1, peer="n2", state="connected")
     n2.say(20.0, "health", 1, severity="well")

@@ -10,14 +10,14 @@ from dataclasses import replace
 import pytest
 
 from raftkv.diagnosis.why.timeline import Bounds, merge, parse_record
-from tests.diagnosis.why.flights import Book, captured, elect
+from tests.diagnosis.why.flights import FlightRecordBuilder, captured, elect
 
 NOW = 1_000_000.0
 
 
-def three(**ahead_s: float) -> list[Book]:
+def three(**ahead_s: float) -> list[FlightRecordBuilder]:
     """Three nodes that elect n1, then n2. `ahead_s` has the clocks that are wrong, and by how much."""
-    books = [Book(name, clock_ahead_s=ahead_s.get(name, 0.0)) for name in ("n1", "n2", "n3")]
+    books = [FlightRecordBuilder(name, clock_ahead_s=ahead_s.get(name, 0.0)) for name in ("n1", "n2", "n3")]
     n1, n2, n3 = books
     elect(NOW, 1, n1, n2, n3)
     elect(NOW + 10.0, 2, n2, n3, n1, leader="n1", silent_ms=300)
@@ -85,7 +85,7 @@ def test_clocks_that_may_agree_are_not_corrected() -> None:
 
 
 def test_a_clock_set_between_two_elections_is_corrected_for_each() -> None:
-    n1, n2, n3 = (Book(name) for name in ("n1", "n2", "n3"))
+    n1, n2, n3 = (FlightRecordBuilder(name) for name in ("n1", "n2", "n3"))
     elect(NOW, 1, n1, n2, n3)
     n3.clock_ahead_s = 5.0
     led_at = elect(NOW + 100.0, 2, n2, n3, n1, leader="n1", silent_ms=300)
@@ -99,7 +99,7 @@ def test_a_clock_set_between_two_elections_is_corrected_for_each() -> None:
 
 
 def test_clocks_are_compared_with_the_readers_if_there_was_no_election() -> None:
-    n1, n2 = Book("n1"), Book("n2", clock_ahead_s=2.0)
+    n1, n2 = FlightRecordBuilder("n1"), FlightRecordBuilder("n2", clock_ahead_s=2.0)
     n1.say(NOW, "held-up", 1, lag_ms=200)
     n2.say(NOW + 1.0, "held-up", 1, lag_ms=300)
 
@@ -116,7 +116,7 @@ def test_the_order_of_messages_overrides_clocks() -> None:
     """With two requests in one term it is unknown which response belongs to which, so they cannot correct the
     clocks.
     """
-    n1, n2 = Book("n1"), Book("n2", clock_ahead_s=-5.0)
+    n1, n2 = FlightRecordBuilder("n1"), FlightRecordBuilder("n2", clock_ahead_s=-5.0)
     for at in (NOW, NOW + 1.0):
         n1.say(at, "campaign", 1, for_term=2, pre_vote=True, cause="silence")
         n2.say(at + 0.001, "answer", 1, candidate="n1", for_term=2, pre_vote=True, granted=True)
@@ -129,7 +129,7 @@ def test_the_order_of_messages_overrides_clocks() -> None:
 
 def test_contradicting_flight_records_are_merged() -> None:
     """After a data directory was restored from a copy, one term has two leaders."""
-    n1, n2 = Book("n1"), Book("n2")
+    n1, n2 = FlightRecordBuilder("n1"), FlightRecordBuilder("n2")
     for book, other in ((n1, n2), (n2, n1)):
         book.say(NOW, "answer", 1, candidate=other.node, for_term=2, pre_vote=True, granted=True)
         book.say(NOW + 1, "campaign", 1, for_term=2, pre_vote=True, cause="silence")

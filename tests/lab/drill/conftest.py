@@ -92,7 +92,7 @@ def known_leaders(cluster: LocalCluster) -> set[int]:
     return {NO_LEADER if isinstance(node.answer, str) else node.answer.leader_id for node in cluster.status()}
 
 
-def everything_is_good(cluster: LocalCluster) -> None:
+def has_no_fault_left(cluster: LocalCluster) -> None:
     """All processes run, all links are open, all nodes have the same leader, and no key of the drill is left."""
     assert {cluster.process_state(name) for name in cluster.names} == {"running"}
     assert not cluster.rules()

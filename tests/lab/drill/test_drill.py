@@ -28,12 +28,12 @@ from raftkv.lab.drill.run import Drill
 from raftkv.lab.drill.target import Target, discover, require_healthy
 from raftkv.storage.data_dir import FORMAT_FILE, DataDir
 from raftkv.system.process import wait_until
-from tests.lab.drill.conftest import Begin, Run, everything_is_good, last_line, wait_for_line
+from tests.lab.drill.conftest import Begin, Run, has_no_fault_left, last_line, wait_for_line
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
-PATIENCE = ("--max-outage", "60s")
+LONG_OUTAGE_FLAGS = ("--max-outage", "60s")
 WAIT_S = 60.0
 
 
@@ -60,7 +60,7 @@ def result_of(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:
 def test_a_drill_of_a_local_cluster_passes(run: Run, cluster: LocalCluster, faults: tuple[str, ...]) -> None:
     chosen = [word for fault in faults for word in ("--fault", fault)]
 
-    found = result_of(run("--local", str(cluster.directory), *chosen, *PATIENCE, "--json"))
+    found = result_of(run("--local", str(cluster.directory), *chosen, *LONG_OUTAGE_FLAGS, "--json"))
 
     assert [round_["fault"] for round_ in found["rounds"]] == list(faults)
     for round_ in found["rounds"]:
@@ -71,7 +71,7 @@ def test_a_drill_of_a_local_cluster_passes(run: Run, cluster: LocalCluster, faul
         assert round_["write_outage_ms"] > 0
         assert round_["watch_silence_ms"] > 0
         assert round_["lease_survived"] or round_["write_outage_ms"] >= 5000
-    everything_is_good(cluster)
+    has_no_fault_left(cluster)
 
 
 def test_a_drill_of_a_pair_with_a_tie_breaker_passes(run: Run, tmp_path: Path) -> None:
@@ -79,7 +79,9 @@ def test_a_drill_of_a_pair_with_a_tie_breaker_passes(run: Run, tmp_path: Path) -
         pair.up()
         wait_until(lambda: has_tie_breaker(pair), deadline_s=WAIT_S)
 
-        found = result_of(run("--local", str(pair.directory), "--fault", "crash", "--rounds", "2", *PATIENCE, "--json"))
+        found = result_of(
+            run("--local", str(pair.directory), "--fault", "crash", "--rounds", "2", *LONG_OUTAGE_FLAGS, "--json")
+        )
 
     assert [round_["lost"] for round_ in found["rounds"]] == [[], []]
 
@@ -96,23 +98,23 @@ def test_a_drill_of_a_remote_cluster_passes(run: Run, cluster: LocalCluster, tmp
     endpoints = ",".join(cluster.endpoints.values())
     faults = ("--fault", "transfer", "--fault", "hang", "--fault", "partition-oneway")
 
-    done = run("--endpoints", endpoints, *faults, *PATIENCE, "--load", "200", "--report", str(page))
+    done = run("--endpoints", endpoints, *faults, *LONG_OUTAGE_FLAGS, "--load", "200", "--report", str(page))
 
     assert done.returncode == 0, (done.stdout, done.stderr)
     assert done.stdout.count("passed") == 3
     assert page.read_text().count("<figure") == 3 * 2
-    everything_is_good(cluster)
+    has_no_fault_left(cluster)
 
 
 def test_a_remote_member_returns_after_it_has_lost_its_data(run: Run, cluster: LocalCluster) -> None:
     endpoints = ",".join(cluster.endpoints.values())
 
     with Reviver(cluster, after_s=3):
-        done = run("--endpoints", endpoints, "--fault", "lose-disk", *PATIENCE, "--json")
+        done = run("--endpoints", endpoints, "--fault", "lose-disk", *LONG_OUTAGE_FLAGS, "--json")
 
     (round_,) = result_of(done)["rounds"]
     assert "as many members vote as before" in [mark["text"] for mark in round_["marks"]]
-    everything_is_good(cluster)
+    has_no_fault_left(cluster)
 
 
 def leadership(cluster: LocalCluster) -> tuple[str | None, int]:
@@ -160,7 +162,7 @@ async def test_a_drill_breaks_the_leader_at_the_time_of_the_fault(cluster: Local
 
     # On a busy host, leadership can move once more by itself.
     assert mover.victim == mover.moved_to or mover.broken_in_term > mover.moved_in_term
-    await asyncio.to_thread(everything_is_good, cluster)
+    await asyncio.to_thread(has_no_fault_left, cluster)
 
 
 class Bystander:
@@ -199,11 +201,11 @@ def test_an_outage_beyond_the_limit_fails_the_drill(run: Run, cluster: LocalClus
     assert done.returncode == 1
     assert "failed" in done.stdout
     assert "the limit is 0.001 s" in done.stderr
-    everything_is_good(cluster)
+    has_no_fault_left(cluster)
 
 
 def test_an_interrupted_drill_heals_its_fault_before_it_exits(begin: Begin, cluster: LocalCluster) -> None:
-    process = begin("--local", str(cluster.directory), "--fault", "hang", "--json", *PATIENCE)
+    process = begin("--local", str(cluster.directory), "--fault", "hang", "--json", *LONG_OUTAGE_FLAGS)
     wait_for_line(process, "paused")
 
     process.send_signal(signal.SIGINT)
@@ -216,11 +218,11 @@ def test_an_interrupted_drill_heals_its_fault_before_it_exits(begin: Begin, clus
     assert saved is None or "interrupted" not in saved.text
     assert process.returncode == 130
     assert "interrupted: the drill has stopped" in err
-    everything_is_good(cluster)
+    has_no_fault_left(cluster)
 
 
 def test_a_drill_that_is_killed_leaves_no_node_broken(begin: Begin, run: Run, cluster: LocalCluster) -> None:
-    process = begin("--local", str(cluster.directory), "--fault", "hang", *PATIENCE, "--prefix", "killed/")
+    process = begin("--local", str(cluster.directory), "--fault", "hang", *LONG_OUTAGE_FLAGS, "--prefix", "killed/")
     wait_for_line(process, "paused")
 
     process.kill()
@@ -232,7 +234,7 @@ def test_a_drill_that_is_killed_leaves_no_node_broken(begin: Begin, run: Run, cl
     with raftkv.connect(",".join(cluster.endpoints.values())) as kv:
         kv.delete(prefix="killed/")
         kv.delete(KEY)
-    everything_is_good(cluster)
+    has_no_fault_left(cluster)
 
 
 def test_a_drill_fails_if_the_killed_node_does_not_restart(begin: Begin, tmp_path: Path) -> None:
@@ -244,7 +246,7 @@ def test_a_drill_fails_if_the_killed_node_does_not_restart(begin: Begin, tmp_pat
             wait_for(lambda file=file: DataDir.first_term_in(file.parent), "first term")
             file.unlink()
         process = begin(
-            "--local", str(cluster.directory), "--fault", "crash", "--fault", "transfer", *PATIENCE, "--json"
+            "--local", str(cluster.directory), "--fault", "crash", "--fault", "transfer", *LONG_OUTAGE_FLAGS, "--json"
         )
         dead = wait_for_line(process, "killed").split("killed ")[1].split()[0]
 

@@ -12,7 +12,7 @@ import pytest
 
 import raftkv
 from raftkv.lab.cluster import LocalCluster
-from tests.lab.drill.conftest import Run, everything_is_good, last_line
+from tests.lab.drill.conftest import Run, has_no_fault_left, last_line
 from tests.needs import needs
 
 pytestmark = pytest.mark.long
@@ -93,7 +93,7 @@ def test_a_drill_refuses_a_cluster_with_a_dead_node(run: Run, cluster: LocalClus
     assert done.returncode == 1
     assert "not healthy" in last_line(done)
     assert f"n2 ({cluster.endpoint('n2')}) cannot be reached" in last_line(done)
-    everything_is_good(cluster)
+    has_no_fault_left(cluster)
 
 
 def test_a_drill_refuses_a_prefix_that_holds_data(run: Run, cluster: LocalCluster, kv: raftkv.Client) -> None:
@@ -104,7 +104,7 @@ def test_a_drill_refuses_a_prefix_that_holds_data(run: Run, cluster: LocalCluste
     assert done.returncode == 1
     assert "there are 1 keys under the prefix 'precious/'" in last_line(done)
     assert kv.delete("precious/one").deleted == 1
-    everything_is_good(cluster)
+    has_no_fault_left(cluster)
 
 
 def test_a_drill_names_faults_that_a_remote_cluster_does_not_support(
@@ -115,7 +115,7 @@ def test_a_drill_names_faults_that_a_remote_cluster_does_not_support(
     assert done.returncode == 1
     assert "stop: only nodes of a local cluster can be stopped" in last_line(done)
     assert "crash:" not in last_line(done)  # Its nodes have drills enabled.
-    everything_is_good(cluster)
+    has_no_fault_left(cluster)
 
 
 def test_a_drill_names_faults_that_need_a_proxy_or_enabled_drills(run: Run, tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ import pytest
 import raftkv.aio
 from raftkv.lab.drill.demo import Reviver
 from raftkv.lab.drill.options import ZONE_FAULTS
-from tests.lab.drill.test_drill import PATIENCE, result_of
+from tests.lab.drill.test_drill import LONG_OUTAGE_FLAGS, result_of
 from tests.rigs.production import production
 from tests.support import WAIT_S
 
@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.long, pytest.mark.rotated]
 IS_FULL_SIZE = bool(os.environ.get("FULL_SIZE"))
 """100 clients and the default --max-outage need two cores to themselves, so no other test may run beside them."""
 CLIENTS = 100 if IS_FULL_SIZE else 20
-LIMIT = () if IS_FULL_SIZE else PATIENCE
+LIMIT = () if IS_FULL_SIZE else LONG_OUTAGE_FLAGS
 WORKERS = 5
 
 

@@ -20,8 +20,8 @@ from raftkv.lab.drill.options import ZONE_FAULTS, DrillError
 from raftkv.lab.drill.target import discover, reported_state, require_may_stop
 from raftkv.pb import paths, rpc_pb2
 from raftkv.pb.report_pb2 import TieBreaker
-from tests.lab.drill.conftest import everything_is_good, last_line, wait_for_line
-from tests.lab.drill.test_drill import PATIENCE, WAIT_S, result_of
+from tests.lab.drill.conftest import has_no_fault_left, last_line, wait_for_line
+from tests.lab.drill.test_drill import LONG_OUTAGE_FLAGS, WAIT_S, result_of
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -39,11 +39,11 @@ def zones(tmp_path_factory):
 
 
 def local(cluster):
-    return "--local", str(cluster.directory), *PATIENCE
+    return "--local", str(cluster.directory), *LONG_OUTAGE_FLAGS
 
 
 def remote(cluster):
-    return "--endpoints", ",".join(cluster.endpoints.values()), *PATIENCE
+    return "--endpoints", ",".join(cluster.endpoints.values()), *LONG_OUTAGE_FLAGS
 
 
 def starts(cluster):
@@ -59,7 +59,7 @@ def test_a_drill_kills_all_members_of_a_zone_and_names_it(run, zones, tmp_path):
     assert [now - then for now, then in zip(starts(zones), before, strict=True)] == [1, 0, 0, 1]
     assert [line.split()[:2] for line in done.stdout.splitlines()] == [["FAULT", "ZONE"], ["crash", "a"]]
     assert "crash (zone a), round 1" in (tmp_path / "drill.html").read_text()
-    everything_is_good(zones)
+    has_no_fault_left(zones)
 
 
 @pytest.mark.rotated
@@ -69,7 +69,7 @@ def test_a_drill_of_each_zone_of_a_local_cluster_passes(run, zones, fault):
 
     assert [one["zone"] for one in found["rounds"]] == found["options"]["zones"] == ["a", "b", "c"]
     assert any(one["terms"] for one in found["rounds"])
-    everything_is_good(zones)
+    has_no_fault_left(zones)
 
 
 @pytest.mark.rotated
@@ -143,7 +143,7 @@ def test_a_drill_that_ends_early_leaves_no_member_of_the_zone_paused(begin, zone
     wait_for(lambda: {zones.process_state(name) for name in zones.names} == {"running"}, "resumed nodes")
     with raftkv.connect(",".join(zones.endpoints.values()), timeout=WAIT_S) as kv:
         assert kv.delete(KEY).deleted == (number == signal.SIGKILL)
-    everything_is_good(zones)
+    has_no_fault_left(zones)
 
 
 def test_a_zone_with_the_quorum_is_not_hit_and_a_drill_of_the_leader_warns_of_it(run, make_cluster):

@@ -8,7 +8,7 @@ from raftkv.net.http2 import frames
 from raftkv.net.listeners import bdp_pings
 from raftkv.net.listeners.bdp_pings import PAYLOAD, TRANSFER_BYTES
 from raftkv.net.listeners.http2_protocol import Http2Protocol
-from tests.net.listeners.test_http2_protocol import Wire, port, settled
+from tests.net.listeners.test_http2_protocol import Wire, port, run_pending_callbacks
 from tests.support import eventually
 
 
@@ -21,7 +21,7 @@ async def after_pings(count: int, payload: bytes = PAYLOAD) -> tuple[Http2Protoc
     wire = Wire()
     protocol = port(wire)
     protocol.data_received(frames.frame(frames.PING, 0, 0, payload) * count)
-    await settled()
+    await run_pending_callbacks()
     return protocol, wire
 
 
@@ -41,7 +41,7 @@ async def test_other_pings_are_answered_at_once_while_a_reply_waits(payload: byt
     protocol, wire = await after_pings(2)
 
     protocol.data_received(frames.frame(frames.PING, 0, 0, payload) * 2)
-    await settled()
+    await run_pending_callbacks()
 
     assert (replies(wire, payload), replies(wire)) == (2, 1)
 
@@ -60,12 +60,12 @@ async def test_a_transfer_gets_its_replies_at_once_but_not_within_a_frame() -> N
     protocol.connection.write(bytes(TRANSFER_BYTES))
     protocol.flush()
     protocol.connection.write(b"rest of the frame")
-    await settled()
+    await run_pending_callbacks()
     assert wire.said.endswith(b"rest of the frame" + frames.frame(frames.PING, frames.ACK, 0, PAYLOAD))
 
     protocol.connection.write_last(bytes(TRANSFER_BYTES))
     protocol.data_received(frames.frame(frames.PING, 0, 0, PAYLOAD))
-    await settled()
+    await run_pending_callbacks()
     assert replies(wire) == 3
 
 
@@ -74,6 +74,6 @@ async def test_no_reply_waits_while_the_client_does_not_read() -> None:
 
     protocol.pause_writing()
     protocol.data_received(frames.frame(frames.PING, 0, 0, PAYLOAD))
-    await settled()
+    await run_pending_callbacks()
 
     assert replies(wire) == 2

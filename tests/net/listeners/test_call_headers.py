@@ -12,7 +12,7 @@ from raftkv.net.http2 import fields as http2_fields
 from raftkv.net.http2 import frames
 from raftkv.net.listeners import call_headers
 from tests.net.http2.raw_frames import frames_of
-from tests.net.listeners.test_http2_protocol import GRPC, PUT, Wire, headers_in, port, settled
+from tests.net.listeners.test_http2_protocol import GRPC, PUT, Wire, headers_in, port, run_pending_callbacks
 
 START = [(b":method", b"POST"), (b":scheme", b"http"), (b":path", PUT.path.encode()), (b":authority", b"a")]
 VALUES = {
@@ -46,7 +46,7 @@ class Client:
         self.wire.said, self.seen, number = b"", None, next(self.numbers)
         head = frames.frame(frames.HEADERS, frames.END_HEADERS, number, self.encoder.encode(START + fields))
         self.protocol.data_received(head + frames.frame(frames.DATA, frames.END_STREAM, number, body or framed(b"")))
-        await settled()
+        await run_pending_callbacks()
         resets = [frame.error_code for frame in frames_of(self.wire.said) if isinstance(frame, RstStreamFrame)]
         blocks = [block | {"date": ""} for block in headers_in(self.wire.said)]
         return self.seen, blocks, resets

@@ -34,7 +34,7 @@ GRPC = b"application/grpc"
 EXPECT = (b"expect", b"100-continue")
 
 
-async def settled() -> None:
+async def run_pending_callbacks() -> None:
     """Let the event loop run all scheduled callbacks."""
     for _ in range(3):
         await asyncio.sleep(0)
@@ -81,7 +81,7 @@ async def answered(*fields: tuple[bytes, bytes], answer: Answer = answer_nothing
     protocol = port(wire, answer, **serve)
     named = {b":method": b"POST", b":scheme": b"http", b":path": b"/", b"content-type": GRPC, **dict(fields)}
     protocol.data_received(frames.frame(frames.HEADERS, frames.END_HEADERS, 1, encode(named.items())))
-    await settled()
+    await run_pending_callbacks()
     return headers_in(wire.said)
 
 
@@ -116,7 +116,7 @@ async def test_a_grpc_message_may_be_split_into_any_frames(size: int) -> None:
     protocol = port(unary=serve)
     message = bytes(range(256)) * 40
     protocol.data_received(call(PUT, 1) + in_frames(1, framed(message), size))
-    await settled()
+    await run_pending_callbacks()
 
     assert seen == [message]
 
@@ -140,7 +140,7 @@ async def test_the_http2_authority_replaces_the_host_header(fields: list[tuple[b
     headers = encode([(b":method", b"GET"), (b":scheme", b"http"), (b":path", b"/"), *fields])
     ends = frames.END_HEADERS | frames.END_STREAM
     protocol.data_received(frames.PREFACE + frames.settings({}) + frames.frame(frames.HEADERS, ends, 1, headers))
-    await settled()
+    await run_pending_callbacks()
 
     assert [value for name, value in seen[0].headers if name == "host"] == host
 
@@ -169,7 +169,7 @@ async def test_a_compressed_grpc_message_is_decompressed_when_it_is_read() -> No
     body = (prefix.pack(1, len(packed)) + packed) * 50
     with little_memory():
         protocol.data_received(call(WATCH, 1, (b"grpc-encoding", b"gzip")) + in_frames(1, body, 16_384))
-        await settled()
+        await run_pending_callbacks()
     may_take.set()
     await eventually(lambda: taken)
 
@@ -183,14 +183,14 @@ async def test_a_cancelled_grpc_call_releases_its_memory() -> None:
     protocol = port(unary=serve)
     protocol.data_received(frames.settings({frames.Setting.INITIAL_WINDOW_SIZE: 0}))
     protocol.data_received(call(PUT, 1) + in_frames(1, framed(b""), 100))
-    await settled()
+    await run_pending_callbacks()
 
     with little_memory():
         for number in range(3, 103, 2):
             body = in_frames(number, framed(bytes(MESSAGE_BYTES_MAX)), 1 << 17)
             protocol.data_received(call(PUT, number) + body)
             protocol.data_received(frames.reset(number, ErrorCode.CANCEL))
-        await settled()
+        await run_pending_callbacks()
 
 
 async def test_unread_requests_of_a_cancelled_stream_are_freed_without_a_garbage_collection() -> None:
@@ -204,9 +204,9 @@ async def test_unread_requests_of_a_cancelled_stream_are_freed_without_a_garbage
         with little_memory():
             for number in range(1, 101, 2):
                 protocol.data_received(call(WATCH, number) + in_frames(number, body, 1 << 17))
-                await settled()
+                await run_pending_callbacks()
                 protocol.data_received(frames.reset(number, ErrorCode.CANCEL))
-            await settled()
+            await run_pending_callbacks()
     finally:
         gc.enable()
 
@@ -217,7 +217,7 @@ async def test_repeated_calls_of_an_unknown_method_leave_nothing_behind():
     with little_memory():
         for number in range(1, 101, 2):
             protocol.data_received(call(PUT, number) + in_frames(number, framed(bytes(MESSAGE_BYTES_MAX)), 1 << 17))
-            await settled()
+            await run_pending_callbacks()
 
 
 async def waiting_calls(wire: Wire, count: int) -> list[PendingCall]:
@@ -226,7 +226,7 @@ async def waiting_calls(wire: Wire, count: int) -> list[PendingCall]:
     protocol = port(wire, grouped=lambda _, pending: not calls.append(pending))
     for number in range(1, 2 * count, 2):
         protocol.data_received(call(PUT, number) + in_frames(number, framed(b""), 100))
-    await settled()
+    await run_pending_callbacks()
     wire.said = b""
     return calls
 
@@ -248,7 +248,7 @@ async def test_responses_to_simultaneous_calls_are_written_together_and_in_order
     second.answer(b"second")
 
     assert wire.said == b""
-    await settled()
+    await run_pending_callbacks()
     assert 0 < wire.said.index(b"first") < wire.said.index(b"second")
 
 
@@ -257,13 +257,13 @@ async def test_nothing_is_written_to_a_closed_http2_connection() -> None:
     asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context))
     wire, protocol = Wire(), Http2Protocol({}, answer_nothing, message_bytes_max=0)
     protocol.connection_made(wire)
-    await settled()
+    await run_pending_callbacks()
     preface = wire.said
 
     protocol.stop()
     wire.has_gone = True
     protocol.connection_lost(None)
-    await settled()
+    await run_pending_callbacks()
 
     assert preface
     assert (wire.said, errors) == (preface, [])
@@ -327,7 +327,7 @@ async def test_the_connect_method_is_refused_over_http2_as_over_http1() -> None:
     protocol = port(wire)
     connect = encode([(b":method", b"CONNECT"), (b":authority", b"x:1")])
     protocol.data_received(frames.frame(frames.HEADERS, frames.END_HEADERS | frames.END_STREAM, 1, connect))
-    await settled()
+    await run_pending_callbacks()
 
     assert [head[":status"] for head in headers_in(wire.said)] == ["501"]
 
@@ -363,7 +363,7 @@ async def test_a_malformed_http2_request_is_reset() -> None:
     protocol = port(wire, unary=echo)
 
     protocol.data_received(call(PUT, 1, (b"transfer-encoding", b"chunked")))
-    await settled()
+    await run_pending_callbacks()
 
     assert wire.said.endswith(frames.reset(1, ErrorCode.PROTOCOL_ERROR))
 
@@ -400,8 +400,8 @@ async def test_only_the_first_response_is_written_before_the_event_loop_continue
 
     protocol = port(wire, streaming=serve)
     protocol.data_received(call(WATCH, 1))
-    await settled()
-    await settled()
+    await run_pending_callbacks()
+    await run_pending_callbacks()
 
     assert written == [True, False, True, False]
     assert b"fourth" in wire.said

@@ -7,14 +7,14 @@ import pytest
 from raftkv.node.health.former_leaders import FormerLeaders
 from raftkv.raft.types import Membership
 from raftkv.transport.events import PeerCondition, RoundTripMeasured
-from tests.node.support import peers_after
+from tests.node.support import peer_table_after
 
 
 def resets(terms, *, is_running=True, round_trip_s=0.0):
     """Return what node 1 resets within two seconds after node 2 has replaced node 3."""
     raft = SimpleNamespace(node_id=1, leader=2, term=2, membership=Membership(frozenset({1, 2, 3})))
     reports = [PeerCondition(node, term, 0) for node, term in terms.items()]
-    former = FormerLeaders(raft, peers_after(*reports, RoundTripMeasured(3, round_trip_s, round_trip_s)))
+    former = FormerLeaders(raft, peer_table_after(*reports, RoundTripMeasured(3, round_trip_s, round_trip_s)))
     former.replaced(3)
     found = []
     for _ in range(20):

@@ -13,7 +13,7 @@ from raftkv.node.health.health import HealthEvaluator, HealthSample, Severity, W
 from raftkv.node.health.watchdogs import DiskSpace, HealthMonitor, poll_interval_s
 from tests.support import eventually
 
-DOGS = Watchdogs(fsync_s=0.3, apply_s=1.0, loop_s=0.25, disk_free_bytes=1000, recovery_s=10.0)
+WATCHDOGS = Watchdogs(fsync_s=0.3, apply_s=1.0, loop_s=0.25, disk_free_bytes=1000, recovery_s=10.0)
 
 
 @pytest.mark.parametrize(
@@ -26,7 +26,7 @@ DOGS = Watchdogs(fsync_s=0.3, apply_s=1.0, loop_s=0.25, disk_free_bytes=1000, re
     ],
 )
 def test_each_problem_alone_makes_a_node_unhealthy(signs: HealthSample, severity: Severity, reason: str) -> None:
-    health = HealthEvaluator(DOGS).observe(signs, 1.0)
+    health = HealthEvaluator(WATCHDOGS).observe(signs, 1.0)
 
     assert (health.severity, health.reasons) == (severity, (reason,))
 
@@ -35,7 +35,7 @@ def test_each_problem_alone_makes_a_node_unhealthy(signs: HealthSample, severity
     "signs", [HealthSample(), HealthSample(log_write_s=0.3, apply_wait_s=1.0, loop_lag_s=0.2, disk_free_bytes=1000)]
 )
 def test_a_node_below_all_thresholds_is_healthy(signs: HealthSample) -> None:
-    assert HealthEvaluator(DOGS).observe(signs, 1.0).severity is Severity.WELL
+    assert HealthEvaluator(WATCHDOGS).observe(signs, 1.0).severity is Severity.WELL
 
 
 def test_a_disabled_check_reports_nothing() -> None:
@@ -47,7 +47,7 @@ def test_a_disabled_check_reports_nothing() -> None:
 
 
 def test_a_single_late_tick_does_not_count() -> None:
-    watch = HealthEvaluator(DOGS)
+    watch = HealthEvaluator(WATCHDOGS)
     late = HealthSample(loop_lag_s=0.3)
     assert [watch.observe(late, now).severity for now in (0.0, 6.0, 12.0)] == [Severity.WELL] * 3
 
@@ -55,7 +55,7 @@ def test_a_single_late_tick_does_not_count() -> None:
 
 
 def test_the_worst_problem_determines_the_severity() -> None:
-    health = HealthEvaluator(DOGS).observe(HealthSample(log_write_s=1.0, disk_free_bytes=0), 0.0)
+    health = HealthEvaluator(WATCHDOGS).observe(HealthSample(log_write_s=1.0, disk_free_bytes=0), 0.0)
 
     assert health.severity is Severity.FULL
     assert health.reasons == ("0 MiB are free on the disk", "the disk has not responded for 1.00 s")
@@ -63,7 +63,7 @@ def test_the_worst_problem_determines_the_severity() -> None:
 
 def test_a_node_recovers_after_a_time_without_problems() -> None:
     """A disk that comes and goes must not move leadership back and forth."""
-    watch = HealthEvaluator(DOGS)
+    watch = HealthEvaluator(WATCHDOGS)
     watch.observe(HealthSample(log_write_s=1.0), 0.0)
     assert watch.observe(HealthSample(), 9.0).severity is Severity.STUCK
     watch.observe(HealthSample(log_write_s=0.4), 9.5)
@@ -73,7 +73,7 @@ def test_a_node_recovers_after_a_time_without_problems() -> None:
 
 
 def test_severity_does_not_decrease_before_recovery() -> None:
-    watch = HealthEvaluator(DOGS)
+    watch = HealthEvaluator(WATCHDOGS)
     watch.observe(HealthSample(disk_free_bytes=0), 0.0)
 
     assert watch.observe(HealthSample(disk_free_bytes=5000, log_write_s=1.0), 1.0).severity is Severity.FULL
@@ -88,7 +88,7 @@ class Clock:
 
 def test_a_state_machine_with_nothing_to_do_is_not_stuck() -> None:
     clock = Clock()
-    monitor = HealthMonitor(DOGS, clock=clock, log_write_since=lambda: None)
+    monitor = HealthMonitor(WATCHDOGS, clock=clock, log_write_since=lambda: None)
     clock.now += 60.0
 
     assert monitor.sample(done_index=0, apply_queued_index=0, loop_lag_s=0.0).severity is Severity.WELL
@@ -96,7 +96,7 @@ def test_a_state_machine_with_nothing_to_do_is_not_stuck() -> None:
 
 def test_a_state_machine_that_does_not_move_is_stuck_from_the_moment_it_had_work() -> None:
     clock = Clock()
-    monitor = HealthMonitor(DOGS, clock=clock, log_write_since=lambda: None)
+    monitor = HealthMonitor(WATCHDOGS, clock=clock, log_write_since=lambda: None)
     clock.now += 60.0
     monitor.sample(done_index=0, apply_queued_index=5, loop_lag_s=0.0)
     clock.now += 0.9
@@ -108,7 +108,7 @@ def test_a_state_machine_that_does_not_move_is_stuck_from_the_moment_it_had_work
 
 def test_the_duration_of_the_current_log_write_counts() -> None:
     clock = Clock()
-    monitor = HealthMonitor(DOGS, clock=clock, log_write_since=lambda: 100.0)
+    monitor = HealthMonitor(WATCHDOGS, clock=clock, log_write_since=lambda: 100.0)
     assert monitor.sample(done_index=0, apply_queued_index=0, loop_lag_s=0.0).severity is Severity.WELL
     clock.now = 100.4
 

@@ -10,7 +10,7 @@ import pytest
 from raftkv.node.health.isolation import Isolation
 from raftkv.node.health.serving import ISOLATED
 from raftkv.transport.events import PeerCondition, PeerConnected, PeerDead
-from tests.node.support import peers_after
+from tests.node.support import peer_table_after
 from tests.raft.cluster import voters
 
 
@@ -18,7 +18,7 @@ def member(*timeouts_s, has_tie_breaker=False, **state):
     """Node 1, in a cluster whose voters have these election timeouts."""
     nodes = range(1, len(timeouts_s) + 1)
     usual = {"node_id": 1, "leader": 0, "is_cut_off": False, "membership": voters(*nodes)}
-    peers = peers_after(*(PeerCondition(node, 1, 10, timeouts_s[node - 1]) for node in nodes[1:]))
+    peers = peer_table_after(*(PeerCondition(node, 1, 10, timeouts_s[node - 1]) for node in nodes[1:]))
     isolation = Isolation(
         SimpleNamespace(**usual | state), peers, timeout_s=timeouts_s[0], has_tie_breaker=lambda: has_tie_breaker
     )

@@ -12,14 +12,14 @@ from raftkv.node.health.entry_ages import SAMPLES_MAX
 from raftkv.node.health.lags import Lags
 from raftkv.raft.lag import has_caught_up
 from raftkv.transport.events import PeerConnected, PeerLoad, RoundTripMeasured
-from tests.node.support import peers_after
+from tests.node.support import peer_table_after
 from tests.raft.cluster import cluster
 
 
 def lags_without_n3(seconds, *events, idle_s=0):
     """The leader commits one entry in each second, which n3 does not get."""
     group = cluster(3).elect(1).isolate(3)
-    lags = Lags(group[1], peers_after(*events), -1)
+    lags = Lags(group[1], peer_table_after(*events), -1)
     for second in range(seconds + 1):
         group.propose(1, "x").settle()
         lags.tick(idle_s + second, backlog_s=0)
@@ -57,13 +57,13 @@ def test_waits_that_overlap_count_once():
 def test_the_age_of_entries_from_before_the_start_is_unknown():
     group = cluster(3).elect(1).isolate(3).propose(1, "x").settle()
 
-    assert Lags(group[1], peers_after(), 0).measured()[3].seconds is None
+    assert Lags(group[1], peer_table_after(), 0).measured()[3].seconds is None
 
 
 @pytest.mark.parametrize(("seconds", "expected"), [(0.5, None), (40, 40)])
 def test_a_member_that_has_stored_nothing_since_the_election_is_behind_since_then(seconds, expected):
     group = cluster(3).elect(1)
-    lags = Lags(group[2], peers_after(), 0)
+    lags = Lags(group[2], peer_table_after(), 0)
     group.isolate(1).crash(3).restart(3).elect(2)
 
     lags.tick(3600, backlog_s=0)

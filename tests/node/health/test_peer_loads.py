@@ -13,7 +13,7 @@ import pytest
 from raftkv.node.health.health import HealthEvaluator, HealthSample, Severity, Watchdogs
 from raftkv.node.health.peer_loads import PeerLoads
 from raftkv.transport.events import PeerLoad
-from tests.node.support import STILL, cluster, new_raft, peers_after
+from tests.node.support import NO_TICKS_CONFIG, cluster, new_raft, peer_table_after
 
 
 @pytest.mark.long
@@ -31,7 +31,7 @@ from tests.node.support import STILL, cluster, new_raft, peers_after
 async def test_the_severity_of_a_leader_depends_on_the_strain_of_its_followers(
     tmp_path: Path, followers: tuple[float, ...], own: float, severity: Severity, expected: Severity
 ) -> None:
-    async with cluster(tmp_path, config=STILL) as members:
+    async with cluster(tmp_path, config=NO_TICKS_CONFIG) as members:
         loads = members[1].node.load.peer_loads
         for node, strain in enumerate(followers, 2):
             members[1].node.load.handle(PeerLoad(node, 0.0, strain))
@@ -41,7 +41,7 @@ async def test_the_severity_of_a_leader_depends_on_the_strain_of_its_followers(
 
 
 def test_a_load_is_sent_only_while_the_node_is_busy_and_once_afterwards() -> None:
-    loads, sent = PeerLoads(new_raft(), peers_after()), []
+    loads, sent = PeerLoads(new_raft(), peer_table_after()), []
 
     for now_s, backlog_s, strain in ((1, 0, 0.2), (2, 0.5, 0), (2.01, 0.6, 0), (3, 0.5, 0), (4, 0, 0), (5, 0, 0)):
         if report := loads.report(now_s, backlog_s=backlog_s, strain=strain):

@@ -11,7 +11,7 @@ from raftkv.node.health.health import HealthSample
 from raftkv.node.health.waits import START_S, UNANSWERED_KEPT_S, Waits
 from raftkv.raft.types import Membership
 from raftkv.transport.events import PeerCondition, PeerConnected, PeerLost, RoundTripMeasured
-from tests.node.support import peers_after
+from tests.node.support import peer_table_after
 
 THREE = Membership(frozenset({1, 2, 3}))
 CAUSES = {
@@ -24,7 +24,7 @@ CAUSES = {
 
 def member(*, leader=2, report=True, leader_wait_s=0.0, timeout_s=0.3):
     raft = SimpleNamespace(node_id=1, leader=leader, term=1, last_index=10, commit_index=9, membership=THREE)
-    peers = peers_after(PeerConnected(2), *[PeerCondition(2, 1, 10, leader_wait_s)] * report)
+    peers = peer_table_after(PeerConnected(2), *[PeerCondition(2, 1, 10, leader_wait_s)] * report)
     waits = Waits(raft, peers, timeout_s=timeout_s)
     waits.received = lambda event: peers.handle(event, 0.0)
     return waits

@@ -13,7 +13,7 @@ from raftkv.errors import MemberRemovedError, Outcome
 from raftkv.pb import store_pb2
 from raftkv.raft import Entry, EntryKind, HeartbeatRequest, InstallSnapshot, Membership, ProposeRequest
 from raftkv.transport.events import SnapshotReceived
-from tests.node.support import INCARNATION, Member, outcome_of, settled, submitted
+from tests.node.support import INCARNATION, Member, outcome_of, run_pending_callbacks, submitted
 from tests.state.machine.support import batch, open_machine, put
 from tests.support import eventually
 
@@ -40,7 +40,7 @@ async def test_a_removed_node_does_not_report_writes_in_a_snapshot_as_not_applie
     member.node.inbox.post(SnapshotReceived(message, tmp_path / "received.snapshot"))
 
     assert await outcome_of(write) is Outcome.UNKNOWN
-    await settled()
+    await run_pending_callbacks()
     with pytest.raises(MemberRemovedError):
         member.node.stopped.result()
     await member.close()

@@ -15,7 +15,7 @@ from typing import Any
 from raftkv.node.health.lags import Lags
 from raftkv.node.membership.voter_keeper import VoterKeeper
 from raftkv.pb.settings_pb2 import ClusterSettings
-from tests.node.support import peers_after
+from tests.node.support import peer_table_after
 from tests.raft.cluster import cluster, voters
 from tests.support import eventually
 
@@ -48,7 +48,7 @@ async def pair_after_the_probation() -> AsyncIterator[Pair]:
     stopped, flight = asyncio.get_running_loop().create_future(), SimpleNamespace(note=lambda kind, **fields: None)
     node: Any = SimpleNamespace(
         raft=pair.group[1],
-        load=SimpleNamespace(lags=Lags(pair.group[1], peers_after(), 0)),
+        load=SimpleNamespace(lags=Lags(pair.group[1], peer_table_after(), 0)),
         stopped=stopped,
         name_of=str,
         flight=flight,

@@ -18,7 +18,7 @@ from raftkv.pb.settings_pb2 import ClusterSettings
 from raftkv.raft.lag import Lag
 from raftkv.raft.tie_breaker import TieBreakerRecord
 from raftkv.state.machine import promised_votes
-from tests.node.support import peers_after
+from tests.node.support import peer_table_after
 from tests.raft.cluster import Group, change, cluster, voters
 
 
@@ -35,7 +35,7 @@ def test_a_restarted_leader_does_not_undo_a_replacement_that_it_finds_in_its_log
         settings=lambda: settings,
         connected=lambda: {2, 3},
         zones=dict,
-        lags=Lags(group[1], peers_after(), 0).measured,
+        lags=Lags(group[1], peer_table_after(), 0).measured,
         now_s=100.0,
         step_s=60.0,
     )
@@ -55,7 +55,7 @@ class Watched:
     def __init__(self, group: Group, *, wanted: int | None, zones=(), profiles=None, lags=None) -> None:
         self.group, self.now_s = group.elect(1), 0.0
         settings = ClusterSettings(voters=wanted)
-        measured = Lags(group[1], peers_after(), 0).measured
+        measured = Lags(group[1], peer_table_after(), 0).measured
         self.watch = VoterWatch(
             group[1],
             settings=lambda: settings,

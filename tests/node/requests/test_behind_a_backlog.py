@@ -13,7 +13,16 @@ from raftkv.pb.store_pb2 import Command
 from raftkv.raft.messages import ProposeRequest
 from raftkv.state.auth import ANONYMOUS, THE_NODE, Caller
 from raftkv.state.auth.caller import ALWAYS_VALID
-from tests.node.support import STILL, TICKING, TIMEOUT_S, cluster, commands, member, settled, submitted
+from tests.node.support import (
+    FAST_TICKS_CONFIG,
+    NO_TICKS_CONFIG,
+    TIMEOUT_S,
+    cluster,
+    commands,
+    member,
+    run_pending_callbacks,
+    submitted,
+)
 from tests.state.auth.support import user_changes
 from tests.state.lease.support import grant, renew
 from tests.state.machine.support import put
@@ -51,19 +60,19 @@ def no_patience(monkeypatch):
 
 
 async def test_a_committed_batch_is_not_proposed_again_but_a_lost_one_is(tmp_path):
-    async with cluster(tmp_path, config=STILL) as members:
+    async with cluster(tmp_path, config=NO_TICKS_CONFIG) as members:
         follower = members[2]
         follower.applier.is_held = True
         committed = submitted(follower, b"a")
-        await settled()
+        await run_pending_callbacks()
         follower.network.lost = lambda message: isinstance(message, ProposeRequest)
         lost = submitted(follower, b"b")
-        await settled()
+        await run_pending_callbacks()
         follower.network.heal()
 
         for _ in range(3):
-            tick(follower, 10 * STILL.repropose_ticks)
-            await settled()
+            tick(follower, 10 * NO_TICKS_CONFIG.repropose_ticks)
+            await run_pending_callbacks()
         follower.applier.release()
 
         await asyncio.gather(committed, lost)
@@ -72,7 +81,7 @@ async def test_a_committed_batch_is_not_proposed_again_but_a_lost_one_is(tmp_pat
 
 @pytest.mark.parametrize("successor", [2, 3])
 async def test_a_committed_batch_is_not_proposed_to_the_next_leader(tmp_path, successor):
-    async with cluster(tmp_path, config=TICKING) as members:
+    async with cluster(tmp_path, config=FAST_TICKS_CONFIG) as members:
         members[2].applier.is_held = True
         committed = submitted(members[2], b"a")
         await eventually(lambda: sequences(members[2]) and members[2].raft.commit_index == members[2].raft.last_index)
@@ -87,19 +96,19 @@ async def test_a_committed_batch_is_not_proposed_to_the_next_leader(tmp_path, su
 
 @pytest.mark.parametrize("is_cut_off", [False, True])
 async def test_a_leader_confirms_a_renewal_only_when_it_is_committed(tmp_path, is_cut_off):
-    async with cluster(tmp_path, config=STILL) as members:
+    async with cluster(tmp_path, config=NO_TICKS_CONFIG) as members:
         leader = members[1]
         await apply(leader, grant(LEASE, 5))
         leader.applier.is_held = True
         waiting = submitted(leader, b"a")
-        await settled()
+        await run_pending_callbacks()
         if is_cut_off:
             leader.network.isolate(1)
 
         early = renewing(leader)
-        await settled()
+        await run_pending_callbacks()
         tick(leader)
-        await settled()
+        await run_pending_callbacks()
 
         assert list(early) == ([] if is_cut_off else [LEASE])
         waiting.cancel()
@@ -114,12 +123,12 @@ async def test_each_renewal_of_a_batch_is_judged_by_its_own_caller(tmp_path, use
         await apply(only, *(Command(auth=one) for one in changes), grant(LEASE, 5), put(b"app/lock", lease=LEASE))
         only.applier.is_held = True
         waiting = submitted(only, b"a")
-        await settled()
+        await run_pending_callbacks()
 
         early = {user: renewing(only, Caller(user, ALWAYS_VALID)) for user in users}
-        await settled()
+        await run_pending_callbacks()
         tick(only)
-        await settled()
+        await run_pending_callbacks()
 
         assert [one.user for one in only.batches()[-1].callers] == list(users)
         assert {user: list(found) for user, found in early.items()} == {"app": [LEASE], "other": []}

@@ -22,8 +22,8 @@ from raftkv.state.auth import ANONYMOUS, THE_NODE, Caller
 from raftkv.state.auth.caller import ALWAYS_VALID
 from raftkv.state.mvcc import commands as commands_module
 from raftkv.state.mvcc import reading
-from tests.node.support import STILL, TIMEOUT_S, commands, member, settled
-from tests.state.auth.support import BOTH, READ, WRITE, switching_on, user_with
+from tests.node.support import NO_TICKS_CONFIG, TIMEOUT_S, commands, member, run_pending_callbacks
+from tests.state.auth.support import READ, READ_WRITE, WRITE, changes_adding_user, changes_enabling_auth
 from tests.state.lease.support import grant, revoke
 from tests.state.machine.support import Clock, put
 
@@ -91,7 +91,7 @@ class Writer:
         for _ in range(3):
             self.only.node._requests.tick(1)
             self.only.node.inbox.wake()
-            await settled()
+            await run_pending_callbacks()
         return [name_of(command) for batch in self.only.batches()[1:] for command in batch.commands]
 
     async def rounds(self):
@@ -102,7 +102,7 @@ class Writer:
             applied_count += count
             while len(self.results) < applied_count:
                 self.only.applier.step()
-                await settled()
+                await run_pending_callbacks()
         return counts
 
     async def finish(self):
@@ -137,7 +137,7 @@ def take_cpu_time(monkeypatch, cost, *, succeeded):
 
 @asynccontextmanager
 async def writer_at(tmp_path, *, looks_at_once=True, user_changes=()):
-    async with member(tmp_path, config=STILL, cpu_clock=CPU_CLOCK) as only:
+    async with member(tmp_path, config=NO_TICKS_CONFIG, cpu_clock=CPU_CLOCK) as only:
         await only.leads()
         filling = [*(put(b"s/%03d" % one) for one in range(KEYS)), *(Command(auth=one) for one in user_changes)]
         await only.node.submit(commands(*filling), len(filling), caller=THE_NODE, timeout_s=TIMEOUT_S)
@@ -163,7 +163,11 @@ async def test_the_writes_of_others_wait_for_one_costly_write_of_a_burst(tmp_pat
 @pytest.mark.parametrize(("user", "has_look"), [("ann", True), ("bob", False), ("deleted", False)])
 async def test_only_a_permitted_write_gets_a_look_and_needs_a_turn(tmp_path, user, has_look):
     """The wait for a turn would tell bob how many keys there are, and whether a comparison holds."""
-    changes = [*user_with("ann", (b"a", b"z", BOTH)), *user_with("bob", (b"a", b"c", BOTH)), *switching_on()]
+    changes = [
+        *changes_adding_user("ann", (b"a", b"z", READ_WRITE)),
+        *changes_adding_user("bob", (b"a", b"c", READ_WRITE)),
+        *changes_enabling_auth(),
+    ]
     async with writer_at(tmp_path, user_changes=changes) as writer:
         writer.send("root", txn(b"running"), caller=Caller("root", ALWAYS_VALID))
 
@@ -184,22 +188,22 @@ LEASED.txn.success[0].request_put.lease = 7
     [
         (Command(delete_range=ALL), WRITE, False, True),
         (Command(delete_range=ALL), READ, False, False),
-        (Command(delete_range={**ALL, "prev_kv": True}), BOTH, False, True),
+        (Command(delete_range={**ALL, "prev_kv": True}), READ_WRITE, False, True),
         (Command(delete_range={**ALL, "prev_kv": True}), WRITE, False, False),
-        (Command(put={"key": b"s/large", "prev_kv": True}), BOTH, False, True),
+        (Command(put={"key": b"s/large", "prev_kv": True}), READ_WRITE, False, True),
         (Command(put={"key": b"s/large", "prev_kv": True}), WRITE, False, False),
         (Command(increment={"key": b"s/large"}), WRITE, False, False),
         (revoke(7), WRITE, False, True),
         (revoke(7), WRITE, True, False),
-        (LEASED, BOTH, False, True),
-        (LEASED, BOTH, True, False),
+        (LEASED, READ_WRITE, False, True),
+        (LEASED, READ_WRITE, True, False),
     ],
 )
 async def test_a_look_refuses_what_the_state_machine_refuses(
     tmp_path, monkeypatch, command, kind, has_foreign_key, needs_turn
 ):
     monkeypatch.setattr(cost_scheduler, "UNESTIMATED_READS_EACH_MAX", 0)
-    changes = [*user_with("bob", (b"a", b"t", kind)), *switching_on()]
+    changes = [*changes_adding_user("bob", (b"a", b"t", kind)), *changes_enabling_auth()]
     async with writer_at(tmp_path, user_changes=changes) as writer:
         root = Caller("root", ALWAYS_VALID)
         leased = [put(b"s/%03d" % one, lease=7) for one in range(KEYS)] + [put(b"z", lease=7)] * has_foreign_key
@@ -316,7 +320,7 @@ async def test_a_write_whose_turn_never_came_is_not_applied(tmp_path):
         writer.send("a", txn(b"running"))
         writer.send("b", txn(b"late"), timeout_s=0.01)
         await asyncio.sleep(0.05)
-        await settled()
+        await run_pending_callbacks()
 
         assert writer.results[b"late"].outcome is Outcome.NOT_APPLIED
         assert await writer.finish() == [b"running"]

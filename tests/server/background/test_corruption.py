@@ -17,7 +17,7 @@ from raftkv.server.background.corruption import CorruptionCheck, Hash, alarms_to
 from raftkv.server.background.outvoted import withdraw_while_outvoted
 from raftkv.server.background.revision_check import read_revision
 from raftkv.state.machine.alarms import Alarm
-from tests.node.support import STILL, cluster
+from tests.node.support import NO_TICKS_CONFIG, cluster
 from tests.raft.cluster import voters
 from tests.support import eventually
 
@@ -35,7 +35,7 @@ def test_spares_that_are_down_make_no_healthy_voter_a_suspect() -> None:
 
 
 async def test_a_suspect_serves_again_when_a_quorum_confirms_its_data(tmp_path: Path) -> None:
-    async with cluster(tmp_path, config=STILL) as members:
+    async with cluster(tmp_path, config=NO_TICKS_CONFIG) as members:
         leader, hashes = members[1], {1: 7, 3: 8}
 
         async def ask(member: int, *_: object) -> rpc_pb2.HashKVResponse:
@@ -65,7 +65,7 @@ async def test_a_suspect_serves_again_when_a_quorum_confirms_its_data(tmp_path: 
     ],
 )
 async def test_a_comparison_uses_hash_kv_only_if_it_must(tmp_path: Path, quick, slow, expected, caplog) -> None:
-    async with cluster(tmp_path, config=STILL) as members:
+    async with cluster(tmp_path, config=NO_TICKS_CONFIG) as members:
         node = members[1].node
 
         async def ask(member: int, _revision: int, _timeout_s: float, method: str) -> rpc_pb2.HashKVResponse:
@@ -80,7 +80,7 @@ async def test_a_comparison_uses_hash_kv_only_if_it_must(tmp_path: Path, quick, 
 
 
 async def test_a_leader_with_wrong_data_hands_over(tmp_path: Path) -> None:
-    async with cluster(tmp_path, config=STILL) as members:
+    async with cluster(tmp_path, config=NO_TICKS_CONFIG) as members:
         alarms = (Alarm(rpc_pb2.CORRUPT, 1, by_itself=True),)
 
         following = asyncio.create_task(withdraw_while_outvoted(members[1].node, lambda: alarms, lambda _: None))

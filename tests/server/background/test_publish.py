@@ -17,7 +17,7 @@ from raftkv.config import ServerConfig
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.server.background.publish import publish, with_current_host
 from raftkv.state.auth import THE_NODE
-from tests.node.support import TIMEOUT_S, cluster, commands, settled
+from tests.node.support import TIMEOUT_S, cluster, commands, run_pending_callbacks
 
 OLD, NEW = ("http://10.0.0.1:2379",), ("http://10.0.0.2:2379",)
 
@@ -82,7 +82,7 @@ async def test_a_member_that_was_moved_while_it_was_down_publishes_its_new_host(
             return with_current_host(config, member).client_urls
 
         publishing = asyncio.create_task(publish(late.node, name="n1", client_urls=client_urls, unreachable=dict))
-        await settled()
+        await run_pending_callbacks()
         late.applier.release()
         await publishing
 

@@ -8,7 +8,7 @@ import raftkv
 from raftkv.lab.cluster import LocalCluster, probe
 from raftkv.server.background import revision_check
 from raftkv.server.background.revision_check import drifted, find_drifted, read_revision
-from tests.node.support import STILL, cluster
+from tests.node.support import NO_TICKS_CONFIG, cluster
 from tests.raft.cluster import voters
 from tests.server.services.test_maintenance import falsify_last_write
 from tests.support import wait_for
@@ -47,7 +47,7 @@ async def test_a_member_that_is_cut_off_and_behind_is_not_accused(tmp_path, monk
 
 
 async def test_writes_during_the_comparison_make_nobody_a_suspect(tmp_path, caplog):
-    async with cluster(tmp_path, config=STILL) as members:
+    async with cluster(tmp_path, config=NO_TICKS_CONFIG) as members:
         turn = asyncio.Lock()
 
         async def ask(member):

@@ -18,7 +18,7 @@ from raftkv.server.services.kv import KvService
 from raftkv.server.services.maintenance import MaintenanceService
 from raftkv.state.machine import MemberTable
 from tests.node.support import TIMEOUT_S, Member, member
-from tests.server.gates import by_nobody
+from tests.server.gates import anonymous_context
 from tests.support import eventually, moved_clock
 
 LIMITS = WriteChecks(request_bytes_max=1 << 20, txn_ops_max=128)
@@ -45,7 +45,7 @@ async def test_an_interrupted_physical_compaction_has_an_unknown_outcome(
         asked = stands_still(this)
         request = rpc_pb2.CompactionRequest(revision=3, physical=True)
         kv = KvService(this.node, LIMITS, LongReadLimit())
-        compacting = asyncio.create_task(kv.compact(request, by_nobody(TIMEOUT_S)))
+        compacting = asyncio.create_task(kv.compact(request, anonymous_context(TIMEOUT_S)))
         await eventually(lambda: asked or compacting.done())
         assert this.machine.compact_revision == 3
 
@@ -74,7 +74,7 @@ async def test_a_membership_change_succeeds_although_this_node_applies_it_late(t
         service = ClusterService(this.node, Done(this.node, None, set))
         stands_still(this)
 
-        answer = await service.member_remove(rpc_pb2.MemberRemoveRequest(ID=2), by_nobody(0.1))
+        answer = await service.member_remove(rpc_pb2.MemberRemoveRequest(ID=2), anonymous_context(0.1))
 
         assert [one.ID for one in answer.members] == [7]
 
@@ -87,7 +87,7 @@ async def test_an_alarm_whose_response_cannot_be_built_is_not_raised(tmp_path: P
         request = rpc_pb2.AlarmRequest(action=rpc_pb2.AlarmRequest.ACTIVATE, memberID=5, alarm=rpc_pb2.NOSPACE)
 
         with pytest.raises(RequestError) as raised:
-            await MaintenanceService(this.node, tmp_path).alarm(request, by_nobody(0.1))
+            await MaintenanceService(this.node, tmp_path).alarm(request, anonymous_context(0.1))
 
         assert raised.value.outcome is Outcome.NOT_APPLIED
         assert not this.machine.records.alarms

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from raftkv.pb import rpc_pb2, store_pb2
-from tests.server.beside_etcd import Beside, delete_op, put_op, range_op, txn_op
+from tests.server.beside_etcd import NodeAndEtcd, delete_op, put_op, range_op, txn_op
 from tests.server.grpc_api import Api, Failed
 from tests.server.leasing import granted, keeping_alive, lease
 from tests.server.process import Servers
@@ -25,15 +25,15 @@ MEGABYTE = 1 << 20
 
 
 @pytest.fixture
-def kept(beside: Beside) -> Beside:
+def kept(node_and_etcd: NodeAndEtcd) -> NodeAndEtcd:
     """Both servers with one key. Afterwards it must still be there, and nothing else."""
-    beside.both(beside.put(b"k", b"1"))
-    beside.both(beside.put(b"k", b"2"))
-    return beside
+    node_and_etcd.both(node_and_etcd.put(b"k", b"1"))
+    node_and_etcd.both(node_and_etcd.put(b"k", b"2"))
+    return node_and_etcd
 
 
-def assert_kept(beside: Beside) -> None:
-    (kv,) = beside.both(beside.all()).kvs
+def assert_kept(node_and_etcd: NodeAndEtcd) -> None:
+    (kv,) = node_and_etcd.both(node_and_etcd.all()).kvs
     assert (kv.value, kv.version) == (b"2", 2)
 
 
@@ -51,7 +51,7 @@ def assert_kept(beside: Beside) -> None:
         "max_create_revision",
     ],
 )
-def test_out_of_range_numbers_in_a_range_get_etcds_answers(kept: Beside, field: str) -> None:
+def test_out_of_range_numbers_in_a_range_get_etcds_answers(kept: NodeAndEtcd, field: str) -> None:
     # How etcd treats a revision below 1 in a txn depends on whether there was a compaction.
     kept.both(lambda base: rpc_pb2.CompactionRequest(revision=base + 1))
     for number in ABSURD:
@@ -63,7 +63,7 @@ def test_out_of_range_numbers_in_a_range_get_etcds_answers(kept: Beside, field: 
 
 
 @pytest.mark.parametrize("lease", ABSURD)
-def test_a_put_with_an_unknown_lease_is_refused(kept: Beside, lease: int) -> None:
+def test_a_put_with_an_unknown_lease_is_refused(kept: NodeAndEtcd, lease: int) -> None:
     put = kept.put(b"k", b"leased", lease=lease)
 
     assert kept.both(put) == Failed("NOT_FOUND", "etcdserver: requested lease not found")
@@ -73,7 +73,7 @@ def test_a_put_with_an_unknown_lease_is_refused(kept: Beside, lease: int) -> Non
 
 
 @pytest.mark.parametrize("revision", [number for number in ABSURD if number > 0])
-def test_compacting_to_an_invalid_revision_is_refused(kept: Beside, revision: int) -> None:
+def test_compacting_to_an_invalid_revision_is_refused(kept: NodeAndEtcd, revision: int) -> None:
     refusal = kept.both(rpc_pb2.CompactionRequest(revision=revision))
 
     assert refusal == Failed("OUT_OF_RANGE", "etcdserver: mvcc: required revision is a future revision")
@@ -81,7 +81,7 @@ def test_compacting_to_an_invalid_revision_is_refused(kept: Beside, revision: in
 
 
 @pytest.mark.parametrize("revision", [-(2**63), -1, 0])
-def test_compacting_to_revision_zero_is_refused_after_a_compaction(kept: Beside, revision: int) -> None:
+def test_compacting_to_revision_zero_is_refused_after_a_compaction(kept: NodeAndEtcd, revision: int) -> None:
     """Before the first compaction etcd accepts any number below 1, with effects that are not copied."""
     kept.both(lambda base: rpc_pb2.CompactionRequest(revision=base + 1))
 
@@ -104,7 +104,7 @@ def test_unknown_sort_options_are_refused(node: Api, number: int) -> None:
         assert node.kv(rpc_pb2.TxnRequest(success=[range_op(request)])) == refused
 
 
-def test_unknown_compares_get_etcds_answers(kept: Beside) -> None:
+def test_unknown_compares_get_etcds_answers(kept: NodeAndEtcd) -> None:
     for number in (-1, 4, 99):
         for options in (
             {"result": number, "version": 2},
@@ -140,7 +140,7 @@ def test_hashing_a_negative_revision_does_not_stop_the_node(node: Api, revision:
 # Ranges
 
 
-def test_a_range_whose_end_is_before_its_start_is_empty(kept: Beside) -> None:
+def test_a_range_whose_end_is_before_its_start_is_empty(kept: NodeAndEtcd) -> None:
     key, before = kept.key(b"k"), kept.key(b"a")
 
     assert kept.both(RangeRequest(key=key, range_end=before)).count == 0
@@ -157,7 +157,7 @@ def test_a_range_whose_end_is_before_its_start_is_empty(kept: Beside) -> None:
 TOO_LARGE = Failed("INVALID_ARGUMENT", "etcdserver: request is too large")
 
 
-def test_only_requests_over_the_size_limit_are_refused(kept: Beside) -> None:
+def test_only_requests_over_the_size_limit_are_refused(kept: NodeAndEtcd) -> None:
     value = b"x" * MEGABYTE
 
     assert kept.both(kept.put(b"large", b"x" * (3 * MEGABYTE // 2 + 1))) == TOO_LARGE

@@ -24,13 +24,13 @@ from raftkv.server.calls.long_reads import UNREAD_BYTES_MAX
 from tests.rigs.gauges import heap_bytes
 from tests.server.bursts import burst, first_status
 from tests.server.grpc_api import Api, Failed
-from tests.server.process import Serving, servers_in
+from tests.server.process import ServerProcess, servers_in
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
 CALLS: Final = 1_000
-PATIENCE_S: Final = 0.5
+CALLER_TIMEOUT_S: Final = 0.5
 """Timeout of a caller. Requests that wait too long are given up."""
 MEMORY_BYTES_MAX: Final = 2 << 30
 """Limit for a node. The callers of a large store may together request eight times as much, and more."""
@@ -89,7 +89,7 @@ PATHS: Final = [f"/{service}/{name}" for service, names in SERVED.items() for na
 
 
 @contextmanager
-def node_with(keys: int, directory: Path) -> Iterator[Serving]:
+def node_with(keys: int, directory: Path) -> Iterator[ServerProcess]:
     """A cluster of one node. It collects no garbage, so memory in a reference cycle stays in every run."""
     (directory / "sitecustomize.py").write_text("import gc; gc.disable()")
     with servers_in(directory) as servers:
@@ -103,18 +103,18 @@ def node_with(keys: int, directory: Path) -> Iterator[Serving]:
 
 
 @pytest.fixture(scope="module")
-def small(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Serving]:
+def small(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     with node_with(10, tmp_path_factory.mktemp("small")) as node:
         yield node
 
 
 @pytest.fixture(scope="module")
-def large(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Serving]:
+def large(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     with node_with(16_000, tmp_path_factory.mktemp("large")) as node:
         yield node
 
 
-async def burst_at(node: Serving, path: str) -> None:
+async def burst_at(node: ServerProcess, path: str) -> None:
     requests = REQUESTS.get(path.rpartition(".")[2], [health_pb2.HealthCheckRequest()])
 
     def ask_patiently() -> str:
@@ -128,7 +128,13 @@ async def burst_at(node: Serving, path: str) -> None:
     assert not usual & TIMEOUTS
 
     found = await burst(
-        node.endpoint, node.process.pid, path, requests, count=CALLS, timeout_s=PATIENCE_S, meanwhile=ask_meanwhile
+        node.endpoint,
+        node.process.pid,
+        path,
+        requests,
+        count=CALLS,
+        timeout_s=CALLER_TIMEOUT_S,
+        meanwhile=ask_meanwhile,
     )
 
     assert set(found.answers) <= usual | REFUSALS | TIMEOUTS, found.answers
@@ -136,7 +142,7 @@ async def burst_at(node: Serving, path: str) -> None:
     assert_answers_others(node)
 
 
-def assert_answers_others(node: Serving) -> None:
+def assert_answers_others(node: ServerProcess) -> None:
     api = Api(node.endpoint)
     assert not isinstance(api.put(b"other", b"v", timeout_s=OTHERS_S), Failed)
     assert api.get(b"other", timeout_s=OTHERS_S).kvs[0].value == b"v"
@@ -146,20 +152,22 @@ def assert_answers_others(node: Serving) -> None:
 
 @pytest.mark.rotated
 @pytest.mark.parametrize("path", PATHS)
-async def test_a_node_answers_during_a_thousand_simultaneous_calls(small: Serving, path: str) -> None:
+async def test_a_node_answers_during_a_thousand_simultaneous_calls(small: ServerProcess, path: str) -> None:
     """Requests whose callers have given up must not be executed: other clients would wait for minutes."""
     await burst_at(small, path)
 
 
 @pytest.mark.rotated
 @pytest.mark.parametrize("path", [path for path in PATHS if path.startswith(READERS)])
-async def test_a_node_answers_during_a_thousand_simultaneous_calls_for_large_data(large: Serving, path: str) -> None:
+async def test_a_node_answers_during_a_thousand_simultaneous_calls_for_large_data(
+    large: ServerProcess, path: str
+) -> None:
     await burst_at(large, path)
 
 
 @pytest.mark.rotated
 @pytest.mark.parametrize(("path", "requests"), [("/etcdserverpb.KV/Range", 1), ("/raftkv.store.Store/Batches", 10)])
-def test_responses_to_a_client_that_does_not_read_are_limited(large: Serving, path: str, requests: int) -> None:
+def test_responses_to_a_client_that_does_not_read_are_limited(large: ServerProcess, path: str, requests: int) -> None:
     """Without a limit on responses that wait to be sent, one such client made a node use 16 GB."""
     headers = [
         (b":method", b"POST"),

@@ -48,7 +48,7 @@ class Echo:
         return calls
 
 
-async def settled():
+async def run_pending_callbacks():
     for _ in range(3):
         await asyncio.sleep(0)
 
@@ -56,7 +56,7 @@ async def settled():
 async def test_the_next_call_of_a_lone_caller_is_processed_at_once():
     echo = Echo(at_once=False)
     echo.call(1)
-    await settled()
+    await run_pending_callbacks()
 
     echo.call(1)
 
@@ -66,10 +66,10 @@ async def test_the_next_call_of_a_lone_caller_is_processed_at_once():
 async def test_calls_that_need_not_wait_for_their_result_are_grouped_after_a_lone_call():
     echo = Echo(at_once=True)
     echo.call(1)
-    await settled()
+    await run_pending_callbacks()
 
     calls = echo.call(3)
-    await settled()
+    await run_pending_callbacks()
 
     assert echo.sizes == [1, 3]
     assert [call.result for call in calls] == [b"0", b"1", b"2"]
@@ -80,7 +80,7 @@ async def test_grouped_and_refused_calls_are_counted():
 
     echo.call(3)
     refuse(FakeCall(), InvalidArgument("no key"), echo.counts)
-    await settled()
+    await run_pending_callbacks()
 
     assert (echo.counts.started, echo.counts.received, echo.counts.sent) == (4, 4, 3)
     assert echo.counts.handled == {Code.OK: 3, Code.INVALID_ARGUMENT: 1}
@@ -95,7 +95,7 @@ async def test_writes_are_grouped_by_connection_while_the_queue_is_crowded():
         call = FakeCall()
         call.connection_name = connection
         groups.add(b"put", 1, call, ANONYMOUS)
-    await settled()
+    await run_pending_callbacks()
 
     assert [(group.connection, len(group.requests)) for group in seen] == [("a", 2), ("b", 1)]
 
@@ -106,7 +106,7 @@ async def test_calls_of_a_group_can_be_answered_before_the_others():
     groups = CallGroups(handler, counts, timeout_s=lambda _: 1.0)
     for call in calls:
         groups.add(b"", 1, call, ANONYMOUS)
-    await settled()
+    await run_pending_callbacks()
 
     responders[0]([b"a", None, b"c"])
     assert [call.result for call in calls] == [b"a", None, b"c"]

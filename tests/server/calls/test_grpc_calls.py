@@ -15,7 +15,7 @@ from raftkv.pb import health_pb2, lock_pb2, rpc_pb2
 from tests.server.calls_counted import calls_in_flight
 from tests.server.grpc_api import Api, Failed
 from tests.server.http2_client import speaking_http2
-from tests.server.process import Servers, Serving
+from tests.server.process import ServerProcess, Servers
 from tests.server.streaming import Stream
 from tests.server.watching import watching
 from tests.support import wait_for
@@ -38,7 +38,9 @@ def queue_of(api: Api, lock: bytes) -> int:
 
 
 @pytest.mark.long
-def test_a_grpc_call_ends_at_its_deadline_and_releases_its_resources(alone: Serving, api: Api, held: bytes) -> None:
+def test_a_grpc_call_ends_at_its_deadline_and_releases_its_resources(
+    alone: ServerProcess, api: Api, held: bytes
+) -> None:
     began = time.monotonic()
 
     ended = api.call(LOCK, "Lock", lock_pb2.LockRequest(name=held), timeout_s=0.4)
@@ -50,7 +52,7 @@ def test_a_grpc_call_ends_at_its_deadline_and_releases_its_resources(alone: Serv
 
 
 @pytest.mark.long
-def test_a_cancelled_grpc_call_releases_its_resources(alone: Serving, api: Api, held: bytes) -> None:
+def test_a_cancelled_grpc_call_releases_its_resources(alone: ServerProcess, api: Api, held: bytes) -> None:
     lock = api.channel.unary_unary("/v3lockpb.Lock/Lock")
     waiting = lock.future(lock_pb2.LockRequest(name=held).SerializeToString())
     wait_for(lambda: queue_of(api, held) == 2)
@@ -62,7 +64,7 @@ def test_a_cancelled_grpc_call_releases_its_resources(alone: Serving, api: Api, 
 
 
 @pytest.mark.long
-def test_the_node_ends_a_grpc_stream_at_its_deadline(alone: Serving) -> None:
+def test_the_node_ends_a_grpc_stream_at_its_deadline(alone: ServerProcess) -> None:
     began = time.monotonic()
     with speaking_http2(alone.endpoint) as client:
         client.ask_often("/etcdserverpb.Watch/Watch", b"", 1, ("grpc-timeout", "300m"))
@@ -75,7 +77,7 @@ def test_the_node_ends_a_grpc_stream_at_its_deadline(alone: Serving) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("timeout", ["99999999H", "99999999M", "20S"])
-def test_a_very_long_grpc_timeout_is_accepted(alone: Serving, timeout: str) -> None:
+def test_a_very_long_grpc_timeout_is_accepted(alone: ServerProcess, timeout: str) -> None:
     with speaking_http2(alone.endpoint) as client:
         client.ask_often(
             "/etcdserverpb.KV/Put", rpc_pb2.PutRequest(key=b"k").SerializeToString(), 1, ("grpc-timeout", timeout)
@@ -86,7 +88,7 @@ def test_a_very_long_grpc_timeout_is_accepted(alone: Serving, timeout: str) -> N
 
 
 @pytest.mark.long
-def test_an_oversized_message_ends_its_stream_for_client_and_server(alone: Serving, api: Api) -> None:
+def test_an_oversized_message_ends_its_stream_for_client_and_server(alone: ServerProcess, api: Api) -> None:
     with watching(api) as stream:
         assert stream.created(b"k").created
         stream.send(bytes(20 * MEGABYTE))

@@ -19,7 +19,7 @@ from tests.server.calls_counted import calls_ended, calls_in_flight
 from tests.server.grpc_api import Api, Failed
 from tests.server.http2_client import speaking_http2
 from tests.server.leasing import granted
-from tests.server.process import WAIT_S, Servers, Serving
+from tests.server.process import WAIT_S, ServerProcess, Servers
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -61,7 +61,7 @@ def test_puts_are_applied_exactly_once_while_a_node_restarts(servers: Servers) -
     api.close()
 
 
-async def test_a_thousand_watch_streams_share_one_connection(alone: Serving, api: Api) -> None:
+async def test_a_thousand_watch_streams_share_one_connection(alone: ServerProcess, api: Api) -> None:
     create = rpc_pb2.WatchRequest(create_request=rpc_pb2.WatchCreateRequest(key=b"shared"))
     async with grpc.aio.insecure_channel(alone.endpoint) as channel:
         method = channel.stream_stream(WATCH, response_deserializer=rpc_pb2.WatchResponse.FromString)
@@ -75,7 +75,7 @@ async def test_a_thousand_watch_streams_share_one_connection(alone: Serving, api
         assert {(await stream.read()).events[0].kv.mod_revision for stream in streams} == {revision}
 
 
-def test_unread_grpc_responses_are_limited_and_block_no_other_client(alone: Serving, api: Api) -> None:
+def test_unread_grpc_responses_are_limited_and_block_no_other_client(alone: ServerProcess, api: Api) -> None:
     """With this much unread, further calls of the connection wait."""
     api.put(b"large", bytes(MEGABYTE))
     request = rpc_pb2.RangeRequest(key=b"large").SerializeToString()
@@ -95,7 +95,7 @@ def test_unread_grpc_responses_are_limited_and_block_no_other_client(alone: Serv
     assert {len(body) // MEGABYTE for body in client.bodies.values()} == {1}
 
 
-def test_frequent_pings_do_not_end_a_connection(alone: Serving) -> None:
+def test_frequent_pings_do_not_end_a_connection(alone: ServerProcess) -> None:
     """Go's clients send a ping every 10 s, and more often after responses. Old servers closed such connections."""
     with speaking_http2(alone.endpoint) as client:
         for count in range(1, 5_001):
@@ -110,7 +110,7 @@ def test_frequent_pings_do_not_end_a_connection(alone: Serving) -> None:
 
 
 @needs("etcdctl")
-def test_the_node_ends_the_streams_of_a_killed_client(alone: Serving, api: Api) -> None:
+def test_the_node_ends_the_streams_of_a_killed_client(alone: ServerProcess, api: Api) -> None:
     lease_id = granted(api, 3600)
     commands = [["watch", "killed"], ["lease", "keep-alive", f"{lease_id:x}"]]
     clients = [

@@ -26,9 +26,9 @@ from raftkv.server.services.maintenance import MaintenanceService
 from raftkv.server.services.snapshots import SnapshotStreams
 from raftkv.state.auth import THE_NODE
 from raftkv.state.machine.restoring import snapshot_status
-from tests.node.support import TIMEOUT_S, Member, cluster, commands, settled
-from tests.server.gates import by_nobody
-from tests.state.auth.support import switching_on
+from tests.node.support import TIMEOUT_S, Member, cluster, commands, run_pending_callbacks
+from tests.server.gates import anonymous_context
+from tests.state.auth.support import changes_enabling_auth
 from tests.support import eventually
 
 SNAPSHOT = rpc_pb2.SnapshotRequest()
@@ -43,7 +43,7 @@ async def members(tmp_path: Path) -> AsyncIterator[dict[int, Member]]:
 async def answer_of(this: Member, call: Any) -> Any:
     """The answer to a call of a member that applies its missing entries only after the call has arrived."""
     waiting = asyncio.create_task(call)
-    await settled()
+    await run_pending_callbacks()
     this.applier.release()
     return await waiting
 
@@ -54,19 +54,19 @@ async def write(this: Member, call: str) -> Any:
     put = rpc_pb2.PutRequest(key=b"key")
     if call == "lease":
         lease = LeaseService(this.node, limits, min_ttl_s=1, timeout_s=TIMEOUT_S)
-        return await lease.grant(rpc_pb2.LeaseGrantRequest(TTL=60), by_nobody(TIMEOUT_S))
+        return await lease.grant(rpc_pb2.LeaseGrantRequest(TTL=60), anonymous_context(TIMEOUT_S))
     if call == "batch":
         store = StoreService(this.node, limits, LongReadLimit())
         batch = store_pb2.BatchRequest(commands=[store_pb2.Command(put=put)])
         answer = store_pb2.BatchResponse.FromString(
-            b"".join(await store.batch(batch.SerializeToString(), by_nobody(TIMEOUT_S)))
+            b"".join(await store.batch(batch.SerializeToString(), anonymous_context(TIMEOUT_S)))
         )
         assert not answer.answers[0].HasField("failure"), answer
         return answer
     kv = KvService(this.node, limits, LongReadLimit())
     if call == "put":
-        return await kv.put(put, by_nobody(TIMEOUT_S))
-    return await kv.txn(rpc_pb2.TxnRequest(success=[rpc_pb2.RequestOp(request_put=put)]), by_nobody(TIMEOUT_S))
+        return await kv.put(put, anonymous_context(TIMEOUT_S))
+    return await kv.txn(rpc_pb2.TxnRequest(success=[rpc_pb2.RequestOp(request_put=put)]), anonymous_context(TIMEOUT_S))
 
 
 @pytest.mark.parametrize("call", ["put", "txn", "batch", "lease"])
@@ -75,9 +75,11 @@ async def test_a_write_succeeds_at_every_member_after_an_alarm_has_ended(
 ) -> None:
     first, late = (MaintenanceService(members[number].node, tmp_path) for number in (1, 2))
     alarm: dict[str, Any] = {"memberID": 5, "alarm": rpc_pb2.NOSPACE}
-    await late.alarm(rpc_pb2.AlarmRequest(action=rpc_pb2.AlarmRequest.ACTIVATE, **alarm), by_nobody(TIMEOUT_S))
+    await late.alarm(rpc_pb2.AlarmRequest(action=rpc_pb2.AlarmRequest.ACTIVATE, **alarm), anonymous_context(TIMEOUT_S))
     members[2].applier.is_held = True
-    await first.alarm(rpc_pb2.AlarmRequest(action=rpc_pb2.AlarmRequest.DEACTIVATE, **alarm), by_nobody(TIMEOUT_S))
+    await first.alarm(
+        rpc_pb2.AlarmRequest(action=rpc_pb2.AlarmRequest.DEACTIVATE, **alarm), anonymous_context(TIMEOUT_S)
+    )
 
     assert await answer_of(members[2], write(members[2], call))
 
@@ -111,10 +113,10 @@ async def test_a_member_does_not_leave_because_of_an_alarm_that_has_ended(member
     await alarm(members[1], rpc_pb2.AlarmRequest.DEACTIVATE)
 
     leaving = asyncio.create_task(leave_when_outvoted(late.node, lambda: late.machine.records.alarms, lambda: {1, 3}))
-    await settled()
+    await run_pending_callbacks()
     late.applier.release()
     await eventually(lambda: not late.machine.records.alarms)
-    await settled()
+    await run_pending_callbacks()
 
     assert not leaving.done()
     leaving.cancel()
@@ -126,10 +128,10 @@ async def test_every_member_reports_that_authentication_was_enabled(members: dic
         late.node, users=lambda: late.machine.records.users, tokens=lambda: late.machine.records.tokens
     )
     late.applier.is_held = True
-    changes = [store_pb2.Command(auth=change) for change in switching_on()]
+    changes = [store_pb2.Command(auth=change) for change in changes_enabling_auth()]
     await members[1].node.submit(commands(*changes), len(changes), caller=THE_NODE, timeout_s=TIMEOUT_S)
 
     service = AuthService(late.node, authenticator, None, ServerConfig())  # type: ignore[arg-type]
-    status = await answer_of(late, service.status(rpc_pb2.AuthStatusRequest(), by_nobody(TIMEOUT_S)))
+    status = await answer_of(late, service.status(rpc_pb2.AuthStatusRequest(), anonymous_context(TIMEOUT_S)))
 
     assert status.enabled

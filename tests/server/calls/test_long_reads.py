@@ -11,7 +11,7 @@ import pytest
 from raftkv.errors import ResourceExhausted
 from raftkv.server.calls.long_reads import UNREAD_BYTES_MAX, LongReadLimit, let_writes_pass
 from raftkv.system.memory_budget import Use
-from tests.node.support import settled
+from tests.node.support import run_pending_callbacks
 from tests.support import moved_clock
 
 
@@ -27,10 +27,10 @@ async def test_long_reads_run_in_order_and_in_limited_number() -> None:
             await ends[number].wait()
 
     working = [asyncio.create_task(work(number)) for number in range(4)]
-    await settled()
+    await run_pending_callbacks()
     assert begun == [0, 1]
     ends[1].set()
-    await settled()
+    await run_pending_callbacks()
     assert begun == [0, 1, 2]
 
     for end in ends:
@@ -58,9 +58,9 @@ async def test_a_long_read_does_not_start_after_half_of_its_timeout(monkeypatch:
         await first.acquire()
         with turns.slot(1200.0) as late:
             coming = asyncio.create_task(late.acquire())
-            await settled()
+            await run_pending_callbacks()
             pass_time(500.0)
-            await settled()
+            await run_pending_callbacks()
             assert not coming.done()
 
             pass_time(100.0)
@@ -79,7 +79,7 @@ async def test_long_reads_wait_while_too_many_responses_are_unread() -> None:
         await late.acquire()
     with turns.slot(10.0) as slot:
         coming = asyncio.create_task(slot.acquire())
-        await settled()
+        await run_pending_callbacks()
         assert not coming.done()
 
         unread.release()
@@ -94,7 +94,7 @@ async def test_a_reader_of_large_pages_pauses_only_while_clients_write(monkeypat
 
     node.proposals_pending = 1
     pausing = asyncio.create_task(let_writes_pass(node, 0.03))
-    await settled()
+    await run_pending_callbacks()
     assert not pausing.done()
 
     pass_time(0.04)

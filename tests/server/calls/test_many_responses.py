@@ -21,7 +21,7 @@ from raftkv.node.health.serving import Serving
 from raftkv.pb import paths, rpc_pb2
 from raftkv.server.calls import dispatch
 from raftkv.server.calls.dispatch import Services
-from tests.server.gates import nobody_signs_in
+from tests.server.gates import disabled_authenticator
 from tests.support import eventually, free_port
 
 PATH = "/etcdserverpb.Maintenance/Snapshot"
@@ -53,7 +53,7 @@ async def refuses(_request: Any, _context: Any) -> AsyncGenerator[rpc_pb2.Snapsh
 async def port_of(serve: Any, unary: Mapping[str, Any] = MappingProxyType({})) -> AsyncIterator[int]:
     """The port of a server, without a node, that serves this method."""
     node: Any = SimpleNamespace(serving=Serving(timeout_s=1.0))
-    rpcs = Services(node, unary, authenticator=nobody_signs_in(node), many={PATH: serve}, timeout_s=1.0).rpcs
+    rpcs = Services(node, unary, authenticator=disabled_authenticator(node), many={PATH: serve}, timeout_s=1.0).rpcs
     port = free_port()
     listener = Listener([f"http://127.0.0.1:{port}"], flag="--test", rpcs=rpcs, message_bytes_max=1 << 20)
     listener.bind()
@@ -179,7 +179,9 @@ async def test_only_a_watch_stream_that_finds_no_room_is_sent_elsewhere(path: st
 
     node: Any = SimpleNamespace(serving=Serving(timeout_s=1.0))
     call: Any = SimpleNamespace(metadata=(), deadline=None, connection_name="", identity=None)
-    rpc = Services(node, {}, authenticator=nobody_signs_in(node), streams={path: refuse}, timeout_s=1.0).rpcs[path]
+    rpc = Services(node, {}, authenticator=disabled_authenticator(node), streams={path: refuse}, timeout_s=1.0).rpcs[
+        path
+    ]
 
     with pytest.raises(RequestError) as raised:
         await rpc.streaming(None, call)
@@ -207,7 +209,7 @@ async def test_every_route_checks_the_leader_and_the_data_before_its_service(
     call: Any = SimpleNamespace(metadata=metadata, deadline=None, connection_name="", identity=None)
     routes = {"many": {paths.RANGE_STREAM: serve}, "streams": {paths.WATCH: serve}}
     rpc = Services(
-        node, {paths.LEASE_LEASES: serve}, authenticator=nobody_signs_in(node), timeout_s=1.0, **routes
+        node, {paths.LEASE_LEASES: serve}, authenticator=disabled_authenticator(node), timeout_s=1.0, **routes
     ).rpcs[path]
 
     with pytest.raises(RequestError, match=text):

@@ -19,8 +19,8 @@ from raftkv.errors import CORRUPT, NO_SPACE, Code
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from tests.server.gateway.http import Http
 from tests.server.grpc_api import CALL_S, Failed
-from tests.server.process import READY, servers_in
-from tests.state.auth.signing_in import BOTH, Side, put_op
+from tests.server.process import READY_LOG_LINE, servers_in
+from tests.state.auth.signing_in import READ_WRITE, ServerWithUsers, put_op
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -96,11 +96,11 @@ class Member:
         self.marker = None
         self.user = "bob"
         self.http = Http(f"http://{serving.endpoint}")
-        self.side = Side(serving.endpoint)
+        self.side = ServerWithUsers(serving.endpoint)
         self.side.api.put(b"bob/constant", b"v")
-        self.side.add_role("bob", (b"bob/", b"bob0", BOTH))
+        self.side.add_role("bob", (b"bob/", b"bob0", READ_WRITE))
         self.side.add_user("bob", "bob")
-        self.side.switch_on()
+        self.side.enable_auth()
         self.side.sign_in("bob")
 
     def close(self):
@@ -186,8 +186,8 @@ def members(tmp_path_factory):
     with servers_in(directory) as servers:
         plain = servers.start(*flags, data_dir=directory / "plain", environment=environment)
         audited = servers.start(*flags, "--audit-log=audit", data_dir=directory / "audited", environment=environment)
-        plain.wait_for(READY)
-        audited.wait_for(READY)
+        plain.wait_for(READY_LOG_LINE)
+        audited.wait_for(READY_LOG_LINE)
         with closing(Member(plain, directory)) as first, closing(Member(audited, directory)) as second:
             yield first, second
 

@@ -17,7 +17,7 @@ from raftkv.server.calls.long_reads import LongReadLimit
 from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services.kv import KvService
 from tests.node.support import TIMEOUT_S, member
-from tests.server.gates import by_nobody
+from tests.server.gates import anonymous_context
 from tests.server.grpc_api import Api, Failed
 
 LIMITS = WriteChecks(request_bytes_max=1 << 20, txn_ops_max=128)
@@ -39,7 +39,7 @@ async def test_a_txn_of_serializable_ranges_needs_no_quorum(kv: KvService) -> No
     local = of_range(serializable=True)
 
     request = rpc.TxnRequest(compare=[COMPARE], success=[local, local], failure=[local])
-    answer = rpc.TxnResponse.FromString(await kv.txn(request, by_nobody(TIMEOUT_S)))
+    answer = rpc.TxnResponse.FromString(await kv.txn(request, anonymous_context(TIMEOUT_S)))
 
     assert answer.succeeded
     assert [one.response_range.count for one in answer.responses] == [0, 0]
@@ -57,12 +57,12 @@ async def test_a_txn_of_serializable_ranges_needs_no_quorum(kv: KvService) -> No
 )
 async def test_a_txn_with_a_linearizable_range_needs_a_quorum(kv: KvService, request_: rpc.TxnRequest) -> None:
     with pytest.raises(DeadlineExceeded):
-        await kv.txn(request_, by_nobody(0.05))
+        await kv.txn(request_, anonymous_context(0.05))
 
 
 async def test_a_serializable_read_of_a_future_revision_says_so_without_a_quorum(kv: KvService) -> None:
     with pytest.raises(FutureRevision):
-        await kv.range(rpc.RangeRequest(key=b"key", revision=2, serializable=True), by_nobody(0.5))
+        await kv.range(rpc.RangeRequest(key=b"key", revision=2, serializable=True), anonymous_context(0.5))
 
 
 @pytest.mark.long

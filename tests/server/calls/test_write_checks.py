@@ -24,7 +24,7 @@ from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services.batches import StoreService
 from raftkv.server.services.kv import KvService
 from raftkv.state.auth import ANONYMOUS
-from tests.server.gates import by_nobody
+from tests.server.gates import anonymous_context
 from tests.support import eventually
 
 TIMEOUT_S = 60.0
@@ -82,13 +82,13 @@ class Store:
     async def batch(self, *commands, timeout_s=TIMEOUT_S):
         """Return the text of each command's error."""
         raw = store_pb2.BatchRequest(commands=commands).SerializeToString()
-        pieces = await self.batches.batch(raw, by_nobody(timeout_s))
+        pieces = await self.batches.batch(raw, anonymous_context(timeout_s))
         return [answer.failure.message for answer in store_pb2.BatchResponse.FromString(b"".join(pieces)).answers]
 
     async def unary(self, command, timeout_s=TIMEOUT_S):
         operation = command.WhichOneof("operation")
         try:
-            await getattr(self.kv, operation)(getattr(command, operation), by_nobody(timeout_s))
+            await getattr(self.kv, operation)(getattr(command, operation), anonymous_context(timeout_s))
         except RequestError as error:
             return [error.message]
         return [""]
@@ -189,7 +189,7 @@ async def test_a_malformed_batch_counts_as_a_failed_call():
     store = Store()
 
     with pytest.raises(RequestError):
-        await store.batches.batch(b"\xff", by_nobody(TIMEOUT_S))
+        await store.batches.batch(b"\xff", anonymous_context(TIMEOUT_S))
 
     assert store.counts.by_path[paths.BATCHES].handled == {Code.INTERNAL: 1}
 

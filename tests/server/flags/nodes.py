@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from raftkv.lab.cluster.access import call
 from raftkv.pb import paths, report_pb2
-from tests.server.process import WAIT_S, Servers, Serving
+from tests.server.process import WAIT_S, ServerProcess, Servers
 from tests.support import wait_for
 
 WATCHDOGS_OFF = ("--watchdog-fsync", "0", "--watchdog-apply", "0", "--watchdog-loop", "0")
 
 
-def start_member(servers: Servers, name: str, *flags: str) -> Serving:
+def start_member(servers: Servers, name: str, *flags: str) -> ServerProcess:
     """A node that advertises its real peer URL, so that others can join it."""
     (url,) = urls(servers, 1)
     peers = ("--listen-peer-urls", url, "--initial-advertise-peer-urls", url)

@@ -20,9 +20,9 @@ from tests.server.flags.altered_serve import COMMAND
 from tests.server.flags.nodes import urls
 from tests.server.gateway.http import Http
 from tests.server.grpc_api import Api, Failed
-from tests.server.process import WAIT_S, Servers, Serving, servers_in
+from tests.server.process import WAIT_S, ServerProcess, Servers, servers_in
 from tests.server.watching import watching
-from tests.state.auth.signing_in import Side
+from tests.state.auth.signing_in import ServerWithUsers
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -34,7 +34,7 @@ QUOTA_BYTES = 4_000_000
 class Flagged:
     """A node with flags that do not disturb each other, and the URL of each flag that takes one."""
 
-    node: Serving
+    node: ServerProcess
     urls: dict[str, str]
 
 
@@ -135,8 +135,8 @@ def test_compaction_by_revision_keeps_that_many_revisions() -> None:
 
 
 def test_a_token_expires_after_the_ttl_of_the_flag(servers: Servers) -> None:
-    with closing(Side(servers.start("--auth-token-ttl", "1").ready().endpoint)) as side:
-        side.switch_on()
+    with closing(ServerWithUsers(servers.start("--auth-token-ttl", "1").ready().endpoint)) as side:
+        side.enable_auth()
 
         for pause_s in (2, 4, 8, 16, 32):  # Each use renews the token. The default TTL is 300 s.
             time.sleep(pause_s)

@@ -21,7 +21,7 @@ from tests.certificate_files import Authority
 from tests.failover.test_tie_breaker import both_may_fail
 from tests.server.flags.nodes import WATCHDOGS_OFF, leads, report_of, start_member, urls, wait_for_voters
 from tests.server.gateway.http import Http
-from tests.server.process import WAIT_S, Servers, Serving, servers_in
+from tests.server.process import WAIT_S, ServerProcess, Servers, servers_in
 from tests.state.auth.signing_in import PASSWORD
 from tests.state.auth.test_certificates import with_certificate
 from tests.support import wait_for
@@ -47,7 +47,7 @@ def test_with_the_state_existing_a_node_becomes_the_member_that_was_added(server
 
 
 @pytest.fixture(scope="module")
-def slow_pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Serving]]:
+def slow_pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[ServerProcess]]:
     """Two voters. The first one leads at once, because it begins alone."""
     flags = ("--heartbeat-interval", "300", "--election-timeout", "3000", *WATCHDOGS_OFF)
     with servers_in(tmp_path_factory.mktemp("slow")) as servers:
@@ -57,13 +57,13 @@ def slow_pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Serving
         yield [first, second]
 
 
-def leader_first(pair: list[Serving]) -> list[Serving]:
+def leader_first(pair: list[ServerProcess]) -> list[ServerProcess]:
     with raftkv.connect([node.endpoint for node in pair], timeout=WAIT_S) as kv:
         kv.put("k", "v")
     return pair if leads(pair[0].endpoint) else pair[::-1]
 
 
-def test_the_leader_sends_heartbeats_at_the_interval_of_its_flag(slow_pair: list[Serving]) -> None:
+def test_the_leader_sends_heartbeats_at_the_interval_of_its_flag(slow_pair: list[ServerProcess]) -> None:
     metrics = Http(f"http://{leader_first(slow_pair)[0].endpoint}")
 
     def sent() -> str:
@@ -77,7 +77,7 @@ def test_the_leader_sends_heartbeats_at_the_interval_of_its_flag(slow_pair: list
     wait_for(is_silent, "pause between two heartbeats")
 
 
-def test_a_follower_waits_for_the_election_timeout_of_its_flag(slow_pair: list[Serving]) -> None:
+def test_a_follower_waits_for_the_election_timeout_of_its_flag(slow_pair: list[ServerProcess]) -> None:
     """Without the flag, the timeout would be six heartbeat intervals."""
     begun = time.monotonic()
     leader, follower = leader_first(slow_pair)
@@ -113,7 +113,7 @@ def test_a_node_creates_its_record_in_a_store_that_requires_a_certificate_and_a_
     tls = ("--cert-file", cert, "--key-file", key, "--trusted-ca-file", str(ca.file))
     servers.start("--listen-client-urls", url, *tls).ready()
     with closing(with_certificate(ca, url.removeprefix("https://"), "admin")) as store:
-        store.switch_on()
+        store.enable_auth()
     (tmp_path / "login").write_text(f"root:{PASSWORD.format(name='root')}\n")
 
     node = start_member(

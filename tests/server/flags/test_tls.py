@@ -13,7 +13,7 @@ import pytest
 
 from raftkv.net.http2.frames import PREFACE, settings
 from tests.certificate_files import Authority
-from tests.server.process import WAIT_S, Servers, Serving, servers_in
+from tests.server.process import WAIT_S, ServerProcess, Servers, servers_in
 from tests.server.tls_port import Caller
 
 pytestmark = pytest.mark.long
@@ -27,7 +27,7 @@ SUITE = "ECDHE-ECDSA-AES128-GCM-SHA256"
 class Secured:
     """n1 of a pair, with its ports by kind. `other` listens at the peer URL of n2."""
 
-    node: Serving
+    node: ServerProcess
     ports: dict[str, int]
     other: socket.socket
 

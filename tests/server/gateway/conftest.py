@@ -9,7 +9,7 @@ import pytest
 
 from raftkv.lab.cluster import LocalCluster
 from tests.server.conftest import etcd_endpoint as etcd_endpoint
-from tests.server.gateway.http import Both, Http
+from tests.server.gateway.http import Http, HttpNodeAndEtcd
 from tests.server.grpc_api import Api
 from tests.server.process import Servers, servers_in
 
@@ -43,9 +43,9 @@ def theirs(etcd_endpoint: str) -> Http:
 
 
 @pytest.fixture
-def both(ours: Http, theirs: Http) -> Both:
+def both(ours: Http, theirs: Http) -> HttpNodeAndEtcd:
     """Both servers, at the same revision, because other tests may have written to one of them."""
-    both = Both(ours, theirs)
+    both = HttpNodeAndEtcd(ours, theirs)
     both.level()
     return both
 

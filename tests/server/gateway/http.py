@@ -130,7 +130,7 @@ def shape(value: Any) -> Any:
 
 
 @dataclass(frozen=True)
-class Both:
+class HttpNodeAndEtcd:
     """A raftkv node and etcd at the same revision. A test changes both alike, so that their revisions stay equal."""
 
     ours: Http

@@ -20,7 +20,7 @@ from raftkv.pb.services import methods
 from raftkv.server.calls.dispatch import Services
 from raftkv.server.gateway.routes import api_answer
 from raftkv.server.gateway.rpc import Rpcs
-from tests.server.gates import nobody_signs_in
+from tests.server.gates import disabled_authenticator
 from tests.support import free_port
 
 WAIT_S = 20.0
@@ -85,7 +85,7 @@ async def test_a_streamed_json_response_has_one_line_per_message() -> None:
 
     node: Any = SimpleNamespace(serving=Serving(timeout_s=1.0))
     async with listener_to(
-        Services(node, {}, authenticator=nobody_signs_in(node), many={SNAPSHOT: snapshot}, timeout_s=1.0).rpcs
+        Services(node, {}, authenticator=disabled_authenticator(node), many={SNAPSHOT: snapshot}, timeout_s=1.0).rpcs
     ) as (_, port):
         status, text = await ask(port, "/v3/maintenance/snapshot", "{}")
 

@@ -14,7 +14,7 @@ import pytest
 from raftkv.pb.services import methods
 from raftkv.server.gateway.routes import routes
 from raftkv.version import ETCD_API_VERSION
-from tests.server.gateway.http import Both, Http, b64
+from tests.server.gateway.http import Http, HttpNodeAndEtcd, b64
 from tests.server.grpc_api import Api, Failed
 from tests.server.http2_client import speaking_http2
 
@@ -33,7 +33,7 @@ RANGE = json.dumps({"key": b64(b"http/key")})
         ("GET", "/health?exclude=NOSPACE&exclude=&x=1"),
     ],
 )  # fmt: skip
-def test_http_methods_and_paths_get_etcds_answers(both: Both, method: str, path: str) -> None:
+def test_http_methods_and_paths_get_etcds_answers(both: HttpNodeAndEtcd, method: str, path: str) -> None:
     both.ask(method, path, "{}" if method in ("POST", "PUT", "PATCH") else None)
 
 
@@ -86,7 +86,7 @@ def test_the_version_endpoint_reports_etcds_and_raftkvs_version(ours: Http) -> N
         {"Host": "elsewhere.example"},
     ],
 )
-def test_http_headers_have_the_same_effect_as_in_etcd(both: Both, headers: dict[str, str]) -> None:
+def test_http_headers_have_the_same_effect_as_in_etcd(both: HttpNodeAndEtcd, headers: dict[str, str]) -> None:
     both.post("/v3/kv/range?limit=x", RANGE, headers)
 
 
@@ -108,7 +108,7 @@ def test_json_requests_have_a_size_limit(ours: Http, size: int) -> None:
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_the_size_limit_of_json_requests_is_etcds(both: Both, size: int) -> None:
+def test_the_size_limit_of_json_requests_is_etcds(both: HttpNodeAndEtcd, size: int) -> None:
     both.post("/v3/kv/put", put_of(size))
 
 
@@ -250,8 +250,10 @@ def test_every_json_route_of_etcd_exists() -> None:
 
 
 # Methods that wait, or never end, with an empty request.
-PATIENT = {"Watch", "Observe", "Campaign", "Lock", "LeaseKeepAlive", "Snapshot"}
-UNARY = sorted({(method.service, method.name) for method in routes().values() if method.name not in PATIENT})
+LONG_RUNNING_METHODS = {"Watch", "Observe", "Campaign", "Lock", "LeaseKeepAlive", "Snapshot"}
+UNARY = sorted(
+    {(method.service, method.name) for method in routes().values() if method.name not in LONG_RUNNING_METHODS}
+)
 
 
 @pytest.mark.long
@@ -276,7 +278,7 @@ def test_an_empty_json_request_gets_the_same_answer_as_over_grpc(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", sorted(PATIENT))
+@pytest.mark.parametrize("name", sorted(LONG_RUNNING_METHODS))
 def test_every_json_route_is_known(ours: Http, name: str) -> None:
     path = next(path for path, method in routes().items() if method.name == name)
     assert ours.post(path, "{").status != 404

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import json
 
-from tests.server.gateway.http import Both, b64, shape
+from tests.server.gateway.http import HttpNodeAndEtcd, b64, shape
 
 
-def test_kv_routes_get_etcds_answers_under_both_prefixes(both: Both) -> None:
+def test_kv_routes_get_etcds_answers_under_both_prefixes(both: HttpNodeAndEtcd) -> None:
     a, b = b64(b"kv/a"), b64(b"kv/b")
     end = b64(b"kv0")
     for prefix in ("/v3", "/v3beta"):
@@ -42,7 +42,7 @@ def test_kv_routes_get_etcds_answers_under_both_prefixes(both: Both) -> None:
         both.post(f"{prefix}/kv/range", {"key": a, "revision": "1000000"})
 
 
-def test_json_errors_have_etcds_codes_and_http_statuses(both: Both) -> None:
+def test_json_errors_have_etcds_codes_and_http_statuses(both: HttpNodeAndEtcd) -> None:
     statuses = [
         both.post("/v3/kv/put", {"key": ""}).status,
         both.post("/v3/kv/put", {"key": "YQ==", "lease": "7"}).status,
@@ -55,7 +55,7 @@ def test_json_errors_have_etcds_codes_and_http_statuses(both: Both) -> None:
     assert statuses == [400, 404, 400, 400, 404, 400, 404]
 
 
-def test_json_members_and_status_have_etcds_fields(both: Both) -> None:
+def test_json_members_and_status_have_etcds_fields(both: HttpNodeAndEtcd) -> None:
     for path in ("/v3/cluster/member/list", "/v3/maintenance/status"):
         ours, theirs = (http.post(path, {}) for http in (both.ours, both.theirs))
         assert ours.status == theirs.status == 200
@@ -64,7 +64,7 @@ def test_json_members_and_status_have_etcds_fields(both: Both) -> None:
         assert {key: ours_shape[key] for key in theirs_shape} == theirs_shape, json.dumps(ours.json)
 
 
-def test_forms_of_json_that_every_etcd_accepts_get_etcds_answers(both: Both) -> None:
+def test_forms_of_json_that_every_etcd_accepts_get_etcds_answers(both: HttpNodeAndEtcd) -> None:
     key = b64(b"json/key")
     both.post("/v3/kv/put", {"key": key, "value": b64(b"bar")})
     for text in (

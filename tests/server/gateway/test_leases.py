@@ -5,10 +5,10 @@
 
 from __future__ import annotations
 
-from tests.server.gateway.http import Both, b64
+from tests.server.gateway.http import HttpNodeAndEtcd, b64
 
 
-def test_json_lease_requests_get_etcds_answers(both: Both) -> None:
+def test_json_lease_requests_get_etcds_answers(both: HttpNodeAndEtcd) -> None:
     both.post("/v3/lease/grant", {"TTL": "60", "ID": "4242"})
     both.post("/v3/lease/grant", {"TTL": "60", "ID": "4242"})
     both.post("/v3/lease/grant", {"TTL": "9000000001"})

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import json
 
-from tests.server.gateway.http import Both, b64
+from tests.server.gateway.http import HttpNodeAndEtcd, b64
 
 
-def test_json_lock_requests_get_etcds_answers(both: Both) -> None:
+def test_json_lock_requests_get_etcds_answers(both: HttpNodeAndEtcd) -> None:
     both.post("/v3/lease/grant", {"TTL": "60", "ID": "43"})
     key = both.post("/v3/lock/lock", {"name": b64(b"door"), "lease": "43"}).json["key"]
     both.post("/v3/lock/lock", {"name": b64(b"door"), "lease": "99"})
@@ -19,7 +19,7 @@ def test_json_lock_requests_get_etcds_answers(both: Both) -> None:
     both.post("/v3/lock/unlock", {"key": key})
 
 
-def test_json_election_requests_get_etcds_answers(both: Both) -> None:
+def test_json_election_requests_get_etcds_answers(both: HttpNodeAndEtcd) -> None:
     name = b64(b"office")
     both.post("/v3/election/leader", {"name": name})
     both.post("/v3/election/campaign", {"name": name, "lease": "99"})

@@ -11,10 +11,10 @@ import json
 
 import pytest
 
-from tests.server.gateway.http import Both, Http
+from tests.server.gateway.http import Http, HttpNodeAndEtcd
 
 
-def test_json_alarm_requests_and_health_probes_get_etcds_answers(both: Both) -> None:
+def test_json_alarm_requests_and_health_probes_get_etcds_answers(both: HttpNodeAndEtcd) -> None:
     alarm = {"alarm": "NOSPACE", "memberID": "77"}
     listing = {"action": "GET", "alarm": "NOSPACE"}
     try:

@@ -8,11 +8,11 @@ from collections.abc import Iterator
 import pytest
 
 from tests.server.gateway.http import Http, b64
-from tests.server.process import Servers, Serving, servers_in
+from tests.server.process import ServerProcess, Servers, servers_in
 from tests.support import wait_for
 
 
-def started(servers: Servers) -> tuple[Serving, list[Http]]:
+def started(servers: Servers) -> tuple[ServerProcess, list[Http]]:
     """A node with two gateway ports, set by environment variables, and one for metrics."""
     first, second, metrics = (f"http://127.0.0.1:{port}" for port in servers.ports(3))
     serving = servers.start(
@@ -22,7 +22,7 @@ def started(servers: Servers) -> tuple[Serving, list[Http]]:
 
 
 @pytest.fixture(scope="module")
-def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Servers, Serving, list[Http]]]:
+def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Servers, ServerProcess, list[Http]]]:
     """A node for several tests."""
     with servers_in(tmp_path_factory.mktemp("serving")) as servers:
         yield servers, *started(servers)
@@ -30,7 +30,7 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Servers, 
 
 @pytest.mark.long
 def test_the_metrics_port_serves_only_metrics_and_probes(
-    shared: tuple[Servers, Serving, list[Http]],
+    shared: tuple[Servers, ServerProcess, list[Http]],
 ) -> None:
     metrics = shared[2][2]
 
@@ -44,7 +44,7 @@ def test_the_metrics_port_serves_only_metrics_and_probes(
 
 
 @pytest.mark.long
-def test_a_node_serves_http_on_several_urls(shared: tuple[Servers, Serving, list[Http]]) -> None:
+def test_a_node_serves_http_on_several_urls(shared: tuple[Servers, ServerProcess, list[Http]]) -> None:
     first, second, _ = shared[2]
 
     first.put_key(b"k", b"v")
@@ -54,7 +54,7 @@ def test_a_node_serves_http_on_several_urls(shared: tuple[Servers, Serving, list
 @pytest.mark.long
 @pytest.mark.parametrize("flag", ["--listen-client-http-urls", "--listen-metrics-urls"])
 def test_an_http_port_in_use_stops_the_start_with_one_line(
-    shared: tuple[Servers, Serving, list[Http]], flag: str
+    shared: tuple[Servers, ServerProcess, list[Http]], flag: str
 ) -> None:
     servers, _, (first, *_) = shared
     refused = servers.start(flag, first.url, data_dir=servers.directory / f"refused{flag}").refusal()

@@ -17,7 +17,7 @@ import pytest
 
 from raftkv.pb import rpc_pb2
 from raftkv.server.gateway.routes import routes
-from tests.server.gateway.http import Both, Http, b64
+from tests.server.gateway.http import Http, HttpNodeAndEtcd, b64
 from tests.support import wait_for
 
 
@@ -25,7 +25,7 @@ def create(key: bytes, **options: Any) -> str:
     return json.dumps({"create_request": {"key": b64(key), **options}})
 
 
-def test_a_json_watch_returns_past_and_new_events_as_etcd(both: Both) -> None:
+def test_a_json_watch_returns_past_and_new_events_as_etcd(both: HttpNodeAndEtcd) -> None:
     for http in (both.ours, both.theirs):
         begin = http.put_key(b"stream/k", b"1").json["header"]["revision"]
         http.put_key(b"stream/k", b"2")
@@ -67,7 +67,7 @@ def test_several_requests_on_one_json_stream_are_answered_in_order(ours: Http) -
     assert [line["result"].get("watch_id") for line in lines] == ["7", "-1", "-1", "7"]
 
 
-def test_a_json_watch_from_a_compacted_revision_is_canceled_as_by_etcd(both: Both) -> None:
+def test_a_json_watch_from_a_compacted_revision_is_canceled_as_by_etcd(both: HttpNodeAndEtcd) -> None:
     for http in (both.ours, both.theirs):
         http.put_key(b"stream/old", b"1")
         revision = http.put_key(b"stream/old", b"2").json["header"]["revision"]

@@ -11,7 +11,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from raftkv.durations import BOUNDS_S, Durations
 from raftkv.pb import rpc_pb2
 from raftkv.server.metrics.names import HELP, OUR_HELP
-from tests.server.gateway.http import Both, Http, b64
+from tests.server.gateway.http import Http, HttpNodeAndEtcd, b64
 from tests.server.grpc_api import Api
 from tests.support import wait_for
 
@@ -42,7 +42,7 @@ def value(http: Http, name: str, **labels: str) -> float:
     return samples_of(http)[name, frozenset(labels.items())]
 
 
-def test_etcds_metrics_have_the_same_types(both: Both) -> None:
+def test_etcds_metrics_have_the_same_types(both: HttpNodeAndEtcd) -> None:
     ours, theirs = (types_of(http.get("/metrics").text) for http in (both.ours, both.theirs))
 
     assert set(HELP) <= set(ours)
@@ -56,7 +56,7 @@ def test_etcds_metrics_have_the_same_types(both: Both) -> None:
     assert all(name.startswith("etcd_network_peer_") for name in only_ours)  # Etcd has them in clusters only.
 
 
-def test_etcds_metrics_have_the_same_labels(both: Both) -> None:
+def test_etcds_metrics_have_the_same_labels(both: HttpNodeAndEtcd) -> None:
     for http in (both.ours, both.theirs):
         http.put_key(b"labels", b"v")
     ours, theirs = samples_of(both.ours), samples_of(both.theirs)
@@ -79,7 +79,7 @@ def test_metrics_have_the_content_type_of_prometheus(ours: Http) -> None:
     assert ours.get("/metrics").content_type == "text/plain; version=0.0.4; charset=utf-8"
 
 
-def test_the_metrics_of_a_new_leader_equal_etcds(both: Both) -> None:
+def test_the_metrics_of_a_new_leader_equal_etcds(both: HttpNodeAndEtcd) -> None:
     for http in (both.ours, both.theirs):
         http.put_key(b"leader", b"v")
     ours, theirs = samples_of(both.ours), samples_of(both.theirs)
@@ -132,7 +132,7 @@ OPERATIONS: dict[str, tuple[str, object]] = {
 
 @pytest.mark.long
 @pytest.mark.parametrize(("path", "request_"), OPERATIONS.values(), ids=OPERATIONS.keys())
-def test_metrics_count_operations_as_etcd(both: Both, path: str, request_: object) -> None:
+def test_metrics_count_operations_as_etcd(both: HttpNodeAndEtcd, path: str, request_: object) -> None:
     names = [f"etcd_mvcc_{kind}_total" for kind in ("put", "delete", "range", "txn")]
 
     def grown(http: Http) -> list[float]:
@@ -144,7 +144,7 @@ def test_metrics_count_operations_as_etcd(both: Both, path: str, request_: objec
     assert grown(both.ours) == grown(both.theirs)
 
 
-def test_metrics_count_keys_of_expired_leases_as_deletes(both: Both) -> None:
+def test_metrics_count_keys_of_expired_leases_as_deletes(both: HttpNodeAndEtcd) -> None:
     def grown(http: Http) -> list[float]:
         http.post("/v3/lease/grant", {"TTL": "60", "ID": "77"})
         for number in range(3):
@@ -168,7 +168,7 @@ def test_metrics_count_keys_of_expired_leases_as_deletes(both: Both) -> None:
     ],
 )
 def test_metrics_count_json_requests_by_method_and_code(
-    both: Both, path: str, body: object, labels: tuple[str, str, str, str]
+    both: HttpNodeAndEtcd, path: str, body: object, labels: tuple[str, str, str, str]
 ) -> None:
     code, service, method, kind = labels
     of_method = {"grpc_service": service, "grpc_method": method, "grpc_type": kind}
@@ -228,7 +228,7 @@ def grown(before: Samples, after: Samples, name: str, labels: dict[str, str]) ->
 
 
 @pytest.mark.parametrize("name", ["etcd_disk_wal_fsync_duration_seconds", "etcd_disk_backend_commit_duration_seconds"])
-def test_disk_histograms_have_etcds_buckets(both: Both, name: str) -> None:
+def test_disk_histograms_have_etcds_buckets(both: HttpNodeAndEtcd, name: str) -> None:
     def bounds(http: Http) -> list[str]:
         return sorted(dict(labels)["le"] for sample, labels in samples_of(http) if sample == f"{name}_bucket")
 
@@ -254,7 +254,7 @@ def test_database_sizes_in_metrics_equal_those_of_status(ours: Http) -> None:
     assert samples["etcd_disk_wal_write_bytes_total", frozenset()] > 10_000
 
 
-def test_process_metrics_equal_etcds(both: Both) -> None:
+def test_process_metrics_equal_etcds(both: HttpNodeAndEtcd) -> None:
     ours, theirs = (types_of(http.get("/metrics").text) for http in (both.ours, both.theirs))
     missing = ("process_virtual_memory_max_bytes", "process_network_")
     expected = {name for name in theirs if name.startswith("process_") and not name.startswith(missing)}
@@ -281,7 +281,7 @@ def test_a_duration_counts_in_its_smallest_histogram_bucket() -> None:
     assert len(durations.counts) == len(BOUNDS_S) + 1
 
 
-def test_every_missing_metric_of_etcd_is_documented(both: Both) -> None:
+def test_every_missing_metric_of_etcd_is_documented(both: HttpNodeAndEtcd) -> None:
     """Every metric of etcd is either here or named, by itself or by the beginning of its name."""
     text = " ".join((ROOT / "docs/monitoring.md").read_text().split())
     patterns = [word for word in text.replace("`", " ").replace(",", " ").split() if "_" in word]

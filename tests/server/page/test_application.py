@@ -21,7 +21,7 @@ from raftkv.pb.key_ranges import prefix_end
 from tests.needs import needs
 from tests.server.gateway.http import Http, b64
 from tests.server.page.browser import Browser
-from tests.server.page.test_login import BOB, ROOT, switch_on
+from tests.server.page.test_login import BOB, ROOT, enable_auth
 from tests.server.process import servers_in
 from tests.support import WAIT_S, wait_for
 
@@ -279,7 +279,7 @@ def test_a_user_sees_and_changes_only_what_its_roles_allow(tmp_path: Path) -> No
         readable = {"permType": "READ", "key": b64(b"bob/"), "range_end": b64(prefix_end(b"bob/"))}
         http.post("/v3/auth/role/add", {"name": "raftkv-monitor"})
         http.post("/v3/auth/role/grant", {"name": "raftkv-monitor", "perm": readable})
-        switch_on(http)
+        enable_auth(http)
         root = {"Authorization": http.post("/v3/auth/authenticate", ROOT).json["token"]}
         http.post("/v3/auth/user/grant", {"user": "bob", "role": "raftkv-monitor"}, root)
         bob = {"Authorization": http.post("/v3/auth/authenticate", BOB).json["token"]}

@@ -31,7 +31,7 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         http = Http(url)
         http.put_key(b"secret", b"v")
         http.put_key(KEY, DrillResult(at=200.0, passed=True, passed_at=200.0).to_bytes())
-        switch_on(http)
+        enable_auth(http)
         assert http.post("/v3/kv/range", {"key": b64(b"secret")}).status != 200
         yield url
 
@@ -45,7 +45,7 @@ def logged_out(request: pytest.FixtureRequest) -> Iterator[None]:
         browser.reset()
 
 
-def switch_on(http: Http) -> None:
+def enable_auth(http: Http) -> None:
     wait_for(lambda: http.post("/v3/auth/user/add", ROOT).status == 200)
     assert http.post("/v3/auth/user/add", BOB).status == 200
     assert http.post("/v3/auth/role/add", {"name": "root"}).status == 200
@@ -226,7 +226,7 @@ def test_a_log_out_in_the_tab_of_another_member_ends_the_first_tab_too(browser: 
     with LocalCluster.temporary(proxy=False, flags=flags, parent=tmp_path) as cluster:
         cluster.up()
         url = url_of(cluster, "n1")
-        switch_on(Http(url))
+        enable_auth(Http(url))
         wait_for_cluster_version(url)
         browser.go(url)
         log_in(browser, ROOT)
@@ -256,7 +256,7 @@ def test_a_log_out_without_a_quorum_says_so_and_takes_effect_with_the_quorum(bro
     with LocalCluster.temporary(nodes=2, proxy=False, parent=tmp_path) as cluster:
         cluster.up()
         url = url_of(cluster, "n1")
-        switch_on(Http(url))
+        enable_auth(Http(url))
         browser.go(url)
         log_in(browser, ROOT)
         browser.see("h1", "leads")
@@ -286,7 +286,7 @@ def test_no_action_outlives_its_login_but_a_draft_outlives_its_token(browser: Br
             http.post("/v3/kv/put", {"key": b64(key), "lease": lease})
         http.post("/v3/auth/role/add", {"name": "raftkv-monitor"})
         http.post("/v3/auth/role/grant", {"name": "raftkv-monitor", "perm": writable})
-        switch_on(http)
+        enable_auth(http)
         root = {"Authorization": http.post("/v3/auth/authenticate", ROOT).json["token"]}
         http.post("/v3/auth/user/grant", {"user": "bob", "role": "raftkv-monitor"}, root)
 
@@ -350,7 +350,7 @@ def test_a_login_survives_a_failover_and_ends_at_both_members(browser: Browser, 
     """The page continues on another member when its own has died."""
     with LocalCluster.temporary(proxy=False, parent=tmp_path) as cluster:
         cluster.up()
-        switch_on(Http(f"http://{cluster.endpoint('n1')}"))
+        enable_auth(Http(f"http://{cluster.endpoint('n1')}"))
         wait_for_cluster_version(url_of(cluster, "n1"))
         browser.go(f"http://{cluster.endpoint('n1')}/#elections?key=a/b")
         log_in(browser, ROOT)

@@ -16,7 +16,7 @@ from raftkv.server.services.watch import WatchService
 from raftkv.state.auth import ANONYMOUS
 from raftkv.state.watch import WatchLimits
 from tests.node.support import member
-from tests.server.gates import by_nobody
+from tests.server.gates import anonymous_context
 from tests.state.machine.support import delete, put
 from tests.support import WAIT_S, eventually
 
@@ -34,12 +34,12 @@ class Waiting:
         for _ in range(count):
             name = b"%d" % len(self.calls)
             request = store_pb2.WaitForJobsRequest(prefix=b"q/", wait_ms=600_000, worker=name, **fields)
-            self.calls.append(asyncio.create_task(self.service.wait(request, by_nobody(600))))
+            self.calls.append(asyncio.create_task(self.service.wait(request, anonymous_context(600))))
         await eventually(lambda: self.watches.watch_count)
 
     async def write(self, *commands):
         for command in commands:
-            await submit_command(self.node, command, by_nobody(WAIT_S))
+            await submit_command(self.node, command, anonymous_context(WAIT_S))
 
     def woken(self):
         return [number for number, call in enumerate(self.calls) if call.done()]

@@ -5,7 +5,7 @@ import gc
 from raftkv.pb import rpc_pb2
 from raftkv.server.queues.inner_watch import InnerWatch
 from raftkv.server.services import watch
-from tests.server.gates import by_nobody
+from tests.server.gates import anonymous_context
 from tests.server.queues.test_idle_workers import waiting_at
 from tests.support import WAIT_S, eventually
 
@@ -22,7 +22,7 @@ async def test_a_stream_that_ends_before_it_is_woken_leaves_nothing_behind(tmp_p
         before = outbox_ids()
 
         for _ in range(20):
-            async with InnerWatch(waiting.watches, by_nobody(WAIT_S), rpc_pb2.WatchCreateRequest(key=b"k")):
+            async with InnerWatch(waiting.watches, anonymous_context(WAIT_S), rpc_pb2.WatchCreateRequest(key=b"k")):
                 await eventually(lambda: waiting.watches.watch_count)
 
         assert len(outbox_ids() - before) < 5

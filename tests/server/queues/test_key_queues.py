@@ -15,7 +15,7 @@ from raftkv.node.requests.deadlines import LateResult, Unanswered
 from raftkv.pb import mvcc_pb2, rpc_pb2
 from raftkv.server.queues import key_queues
 from raftkv.server.queues.key_queues import KeyQueues
-from tests.server.gates import by_nobody
+from tests.server.gates import anonymous_context
 from tests.support import eventually
 
 
@@ -61,7 +61,7 @@ async def test_a_call_that_fails_without_a_quorum_leaves_the_queue_later(monkeyp
     queues = KeyQueues(store, store, store, timeout_s=10.0)
 
     with pytest.raises(DeadlineExceeded):
-        await queues.take(b"lock", 2, None, by_nobody(0.01))
+        await queues.take(b"lock", 2, None, anonymous_context(0.01))
 
     await eventually(lambda: store.deleted == [b"lock/2"])
 
@@ -82,7 +82,7 @@ class LosingQuorum(HeldLock):
 async def test_a_key_that_is_written_after_its_call_has_failed_is_deleted() -> None:
     store: Any = LosingQuorum()
     with pytest.raises(Unavailable):
-        await KeyQueues(store, store, store, timeout_s=10.0).take(b"lock", 2, None, by_nobody(10.0))
+        await KeyQueues(store, store, store, timeout_s=10.0).take(b"lock", 2, None, anonymous_context(10.0))
     assert store.deleted == []
 
     store.late.set([entered(3)])
@@ -102,7 +102,7 @@ async def test_a_call_that_waits_for_a_lock_leaves_the_queue_before_the_node_sto
     queues = KeyQueues(store, store, store, timeout_s=10.0)
 
     with pytest.raises(Unavailable, match=STOPPED):
-        await queues.take(b"lock", 2, None, by_nobody(0.5))
+        await queues.take(b"lock", 2, None, anonymous_context(0.5))
 
     assert store.deleted == [b"lock/2"]
 
@@ -128,12 +128,12 @@ async def test_refused_lock_requests_need_no_memory_during_an_outage() -> None:
     store: Any = RefusingLock(failures=1_000_000)
     queues = KeyQueues(store, store, store, timeout_s=10.0)
     with pytest.raises(DeadlineExceeded):
-        await queues.take(b"lock", 2, None, by_nobody(0.01))
+        await queues.take(b"lock", 2, None, anonymous_context(0.01))
     await asyncio.sleep(0.01)
 
     store.refuses = True
     with suppress(Unavailable):
-        await queues.take(b"lock", 3, None, by_nobody(1.0))
+        await queues.take(b"lock", 3, None, anonymous_context(1.0))
 
     def is_forgotten() -> bool:
         gc.collect()
@@ -165,7 +165,7 @@ class EmptiedQueue:
 async def test_a_call_whose_key_is_deleted_before_it_reads_the_queue_enters_again(value: bytes | None) -> None:
     store: Any = EmptiedQueue()
 
-    place, _ = await KeyQueues(store, store, store, timeout_s=10.0).take(b"lock", 2, value, by_nobody(10.0))
+    place, _ = await KeyQueues(store, store, store, timeout_s=10.0).take(b"lock", 2, value, anonymous_context(10.0))
 
     assert [(key.key, key.create_revision) for key in store.keys] == [(place.key, place.revision)]
 
@@ -174,6 +174,6 @@ async def test_a_free_lock_needs_one_write_and_one_read() -> None:
     store: Any = EmptiedQueue()
     store.requests = before = 1
 
-    await KeyQueues(store, store, store, timeout_s=10.0).take(b"lock", 2, None, by_nobody(10.0))
+    await KeyQueues(store, store, store, timeout_s=10.0).take(b"lock", 2, None, anonymous_context(10.0))
 
     assert store.requests - before == 2

@@ -14,7 +14,7 @@ import grpc
 import pytest
 
 from raftkv.pb import election_pb2, lock_pb2, rpc_pb2
-from tests.server.beside_etcd import Beside
+from tests.server.beside_etcd import NodeAndEtcd
 from tests.server.grpc_api import Api, Failed
 
 pytestmark = pytest.mark.usefixtures("no_lease_stays")
@@ -84,16 +84,16 @@ class QueueClient:
 
 
 @pytest.fixture
-def ours(beside: Beside) -> QueueClient:
-    return QueueClient(beside.ours, beside.prefix)
+def ours(node_and_etcd: NodeAndEtcd) -> QueueClient:
+    return QueueClient(node_and_etcd.ours, node_and_etcd.prefix)
 
 
 @pytest.fixture
-def both(beside: Beside, ours: QueueClient) -> Callable[[Callable[[QueueClient], list[Any]]], None]:
+def both(node_and_etcd: NodeAndEtcd, ours: QueueClient) -> Callable[[Callable[[QueueClient], list[Any]]], None]:
     """Runs a script on both servers and compares the answers."""
 
     def compare(script: Callable[[QueueClient], list[Any]]) -> None:
-        theirs = QueueClient(beside.theirs, beside.prefix)
+        theirs = QueueClient(node_and_etcd.theirs, node_and_etcd.prefix)
         expected = [theirs.plain(answer) for answer in script(theirs)]
         assert [ours.plain(answer) for answer in script(ours)] == expected
 

@@ -11,8 +11,8 @@ import pytest
 from raftkv.errors import InvalidArgument, ResourceExhausted, Unavailable
 from raftkv.pb import store_pb2
 from raftkv.server.queues import lock_waiters
-from tests.server.gates import by_nobody
-from tests.server.queues.test_queue_view import PREFIX, Queue, settled
+from tests.server.gates import anonymous_context
+from tests.server.queues.test_queue_view import PREFIX, Queue, run_pending_callbacks
 from tests.support import WAIT_S
 
 
@@ -26,12 +26,12 @@ async def queue(monkeypatch):
         request = store_pb2.WaitForTurnRequest(
             prefix=PREFIX, lease=member, create_revision=member, slots=slots, **fields
         )
-        return asyncio.create_task(asyncio.wait_for(service.wait(request, by_nobody(WAIT_S)), WAIT_S))
+        return asyncio.create_task(asyncio.wait_for(service.wait(request, anonymous_context(WAIT_S)), WAIT_S))
 
     queue.wait = wait
     yield queue
     queue.changes.put_nowait(Unavailable("stopped"))
-    await settled()
+    await run_pending_callbacks()
 
 
 async def test_waiters_beyond_the_limit_are_refused_until_one_leaves(queue, monkeypatch):
@@ -41,7 +41,7 @@ async def test_waiters_beyond_the_limit_are_refused_until_one_leaves(queue, monk
     with pytest.raises(ResourceExhausted, match="too many waiters"):
         await queue.wait(3)
     first.cancel()
-    await settled()
+    await run_pending_callbacks()
 
     assert (await queue.wait(1)).revision == 100
 
@@ -51,7 +51,7 @@ async def test_a_queue_is_watched_for_a_while_after_its_last_waiter(queue, monke
     monkeypatch.setattr(lock_waiters, "LINGER_S", linger_s)
     for _ in range(2):
         await queue.wait(1)
-        await settled()
+        await run_pending_callbacks()
 
     assert len(queue.watches) == watches
 

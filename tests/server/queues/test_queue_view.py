@@ -86,11 +86,11 @@ async def view(queue: Queue) -> AsyncIterator[QueueView]:
 
 async def wait_for_each(view: QueueView, *leases: int) -> dict[int, asyncio.Task[int]]:
     waiting = {one: asyncio.create_task(view.wait(key(one), one, 100)) for one in leases}
-    await settled()
+    await run_pending_callbacks()
     return waiting
 
 
-async def settled() -> None:
+async def run_pending_callbacks() -> None:
     for _ in range(20):
         await asyncio.sleep(0)
 
@@ -100,7 +100,7 @@ async def test_only_the_next_member_is_woken_and_all_share_one_watch(queue: Queu
 
     queue.delete(1)
     await asyncio.wait_for(waiting[2], 10)
-    await settled()
+    await run_pending_callbacks()
 
     assert not waiting[3].done()
     assert not waiting[4].done()
@@ -119,7 +119,7 @@ async def test_a_member_whose_key_is_gone_is_woken(queue: Queue, view: QueueView
 async def test_a_change_before_the_wait_is_not_missed(queue: Queue, view: QueueView) -> None:
     await wait_for_each(view, 4)
     queue.delete(1, 3)
-    await settled()
+    await run_pending_callbacks()
 
     for lease in (2, 3):  # The first member, and one without a key.
         await asyncio.wait_for(view.wait(key(lease), lease, 100), 10)
@@ -147,7 +147,7 @@ async def test_the_queue_is_read_again_after_a_compaction(queue: Queue, view: Qu
 async def test_a_part_of_a_revision_makes_no_member_an_owner(queue, view):
     early = await wait_for_each(view, 2)
     queue.delete(1, fragment=True)
-    await settled()
+    await run_pending_callbacks()
     late = await wait_for_each(view, 2, 3)
 
     queue.delete(2)
@@ -160,13 +160,13 @@ async def test_a_part_of_a_revision_makes_no_member_an_owner(queue, view):
 async def test_exactly_the_first_members_are_woken_as_owners(slots):
     queue, chance, calls = Queue(), random.Random(slots), {}
     view = QueueView(PREFIX, queue.read, queue.watch, slots)
-    await settled()
+    await run_pending_callbacks()
     for _ in range(200):
         for one in [queue.add() for _ in range(chance.randrange(5))]:
             calls[one] = asyncio.create_task(view.wait(key(one), one, one))
         if gone := chance.sample(list(calls), min(len(calls), chance.randrange(5))):
             queue.delete(*gone)
-        await settled()
+        await run_pending_callbacks()
 
         assert all(calls.pop(one).done() for one in gone)
         assert [one for one, call in calls.items() if call.done()] == list(calls)[:slots]
@@ -180,7 +180,7 @@ async def test_exactly_the_readers_before_the_first_writer_are_woken(seed):
     queue, chance, marked = Queue(1), random.Random(seed), sign(0, is_shared=True)
     values, calls = {1: b""}, {}
     view = QueueView(PREFIX, queue.read, queue.watch, READERS)
-    await settled()
+    await run_pending_callbacks()
     for _ in range(100):
         for value in chance.choices((b"", marked), (1, 3), k=chance.randrange(5)):
             values[one := queue.add(value)] = value
@@ -190,7 +190,7 @@ async def test_exactly_the_readers_before_the_first_writer_are_woken(seed):
             queue.put(one, values[one])
         if gone := chance.sample(list(values), min(len(values), chance.randrange(5))):
             queue.delete(*gone)
-        await settled()
+        await run_pending_callbacks()
 
         assert all(calls.pop(one).done() for one in gone if values.pop(one))
         first_writer = min((one for one, value in values.items() if not value), default=queue.revision + 1)

@@ -13,7 +13,7 @@ import pytest
 from raftkv.pb import rpc_pb2
 from raftkv.pb.services import methods
 from tests.needs import needs
-from tests.server.beside_etcd import Beside
+from tests.server.beside_etcd import NodeAndEtcd
 from tests.server.grpc_api import Api, Failed
 from tests.server.test_etcdctl import Ctl, Printed
 
@@ -36,12 +36,14 @@ FILLED: dict[str, dict[str, Any]] = {
 
 
 @pytest.mark.parametrize("name", sorted(methods()[AUTH].keys() - {"AuthStatus"}))
-def test_auth_requests_of_an_empty_store_get_etcds_answers(beside: Beside, name: str) -> None:
+def test_auth_requests_of_an_empty_store_get_etcds_answers(node_and_etcd: NodeAndEtcd, name: str) -> None:
     request_type = methods()[AUTH][name].request_type
     for fields in [FILLED[name]] if name == "RoleGrantPermission" else [{}, FILLED.get(name, {})]:
         request = request_type(**fields)
-        ours, theirs = (api.call(AUTH, name, request) for api in (beside.ours, beside.theirs))
-        assert beside.plain(beside.ours, ours) == beside.plain(beside.theirs, theirs), request
+        ours, theirs = (api.call(AUTH, name, request) for api in (node_and_etcd.ours, node_and_etcd.theirs))
+        assert node_and_etcd.plain(node_and_etcd.ours, ours) == node_and_etcd.plain(node_and_etcd.theirs, theirs), (
+            request
+        )
 
 
 @pytest.mark.long

@@ -24,7 +24,7 @@ from raftkv.server.services import batches as of_batches
 from raftkv.server.services.batches import StoreService
 from raftkv.state.auth import ANONYMOUS
 from tests.node.support import TIMEOUT_S, Member, commands, member
-from tests.server.gates import by_nobody
+from tests.server.gates import anonymous_context
 from tests.state.machine.support import compact, put
 
 LIMITS = WriteChecks(request_bytes_max=1 << 21, txn_ops_max=128)
@@ -44,7 +44,9 @@ def store(leader: Member) -> StoreService:
 
 
 async def ask(store: StoreService, *commands: store_pb2.Command) -> list[store_pb2.Answer]:
-    pieces = await store.batch(store_pb2.BatchRequest(commands=commands).SerializeToString(), by_nobody(TIMEOUT_S))
+    pieces = await store.batch(
+        store_pb2.BatchRequest(commands=commands).SerializeToString(), anonymous_context(TIMEOUT_S)
+    )
     return list(store_pb2.BatchResponse.FromString(b"".join(pieces)).answers)
 
 
@@ -198,7 +200,7 @@ async def test_the_ranges_of_a_batch_share_one_deadline(leader: Member, store: S
     raw = store_pb2.BatchRequest(commands=[get(b"k")] * 1000).SerializeToString()
     leader.applier.is_held = True
 
-    response = store_pb2.BatchResponse.FromString(b"".join(await store.batch(raw, by_nobody(0.05))))
+    response = store_pb2.BatchResponse.FromString(b"".join(await store.batch(raw, anonymous_context(0.05))))
 
     leader.applier.release()
     assert {answer.failure.code for answer in response.answers} == {Code.DEADLINE_EXCEEDED}

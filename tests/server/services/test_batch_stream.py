@@ -27,7 +27,7 @@ from raftkv.server.services.batch_stream import (
     TOO_MANY_STREAMS,
     BatchStreams,
 )
-from tests.server.gates import by_nobody, nobody_signs_in
+from tests.server.gates import anonymous_context, disabled_authenticator
 from tests.server.http2_client import speaking_http2
 from tests.support import eventually, free_port
 
@@ -104,7 +104,7 @@ async def serving(work: Work, address: str = "") -> AsyncIterator[tuple[Listener
     node: Any = SimpleNamespace(serving=Serving(timeout_s=1.0))
     batches = BatchStreams(work)
     rpcs = Services(
-        node, {}, authenticator=nobody_signs_in(node), streams={paths.BATCHES: batches.serve}, timeout_s=HOLD_S
+        node, {}, authenticator=disabled_authenticator(node), streams={paths.BATCHES: batches.serve}, timeout_s=HOLD_S
     ).rpcs
     address = address or f"127.0.0.1:{free_port()}"
     listener = Listener([f"http://{address}"], flag="--test", rpcs=rpcs, message_bytes_max=REQUEST_BYTES_MAX)
@@ -377,7 +377,7 @@ async def test_a_server_that_stops_while_a_stream_opens_ends_it() -> None:
         yield b""
 
     with pytest.raises(Unavailable, match=STOPPED) as caught:
-        await asyncio.wait_for(batches.serve(silence(), Caller(), by_nobody(HOLD_S)), 30.0)
+        await asyncio.wait_for(batches.serve(silence(), Caller(), anonymous_context(HOLD_S)), 30.0)
 
     assert caught.value.outcome is Outcome.NOT_APPLIED
 
@@ -399,7 +399,7 @@ async def test_responses_that_wait_for_a_paused_client_have_a_weight_until_it_re
         for number in range(1, 12):
             yield store_pb2.NumberedRequest(number=number).SerializeToString()
 
-    stream = asyncio.create_task(batches.serve(requests(), Caller(), by_nobody(HOLD_S)))
+    stream = asyncio.create_task(batches.serve(requests(), Caller(), anonymous_context(HOLD_S)))
     await eventually(lambda: batches.kept_bytes("paused") >= 300_000)
     assert batches.kept_bytes("other") == 0
     is_reading.set()

@@ -17,7 +17,7 @@ from raftkv.errors import DiskFullError, ResourceExhausted
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.server.services.maintenance import MaintenanceService
 from tests.node.support import TIMEOUT_S, Member, member
-from tests.server.gates import by_nobody
+from tests.server.gates import anonymous_context
 from tests.support import eventually
 
 REQUEST = rpc.DefragmentRequest()
@@ -46,8 +46,8 @@ async def test_abandoned_defragmentation_requests_run_once(busy: Member, done: l
     for _ in range(60):
         with pytest.raises(TimeoutError):
             async with asyncio.timeout(0):
-                await service.defragment(REQUEST, by_nobody(TIMEOUT_S))
-    last = asyncio.create_task(service.defragment(REQUEST, by_nobody(TIMEOUT_S)))
+                await service.defragment(REQUEST, anonymous_context(TIMEOUT_S))
+    last = asyncio.create_task(service.defragment(REQUEST, anonymous_context(TIMEOUT_S)))
     await asyncio.sleep(0)
 
     busy.applier.release()
@@ -60,8 +60,8 @@ async def test_a_request_after_a_defragmentation_starts_another(busy: Member, do
     busy.applier.release()
     service = MaintenanceService(busy.node, tmp_path)
 
-    await service.defragment(REQUEST, by_nobody(TIMEOUT_S))
-    await service.defragment(REQUEST, by_nobody(TIMEOUT_S))
+    await service.defragment(REQUEST, anonymous_context(TIMEOUT_S))
+    await service.defragment(REQUEST, anonymous_context(TIMEOUT_S))
 
     assert len(done) == 2
 
@@ -76,13 +76,13 @@ async def test_a_failed_defragmentation_is_reported_to_all_waiting_callers(
 
     with monkeypatch.context() as patched:
         patched.setattr(busy.machine, "defragment", without_room)
-        both = [asyncio.create_task(service.defragment(REQUEST, by_nobody(TIMEOUT_S))) for _ in range(2)]
+        both = [asyncio.create_task(service.defragment(REQUEST, anonymous_context(TIMEOUT_S))) for _ in range(2)]
         await asyncio.sleep(0)
         busy.applier.release()
         results = await asyncio.gather(*both, return_exceptions=True)
 
     assert [type(result) for result in results] == [ResourceExhausted] * 2
-    assert await service.defragment(REQUEST, by_nobody(TIMEOUT_S)) == rpc.DefragmentResponse()
+    assert await service.defragment(REQUEST, anonymous_context(TIMEOUT_S)) == rpc.DefragmentResponse()
 
 
 async def test_a_failed_defragmentation_without_callers_does_not_stop_the_node(
@@ -93,7 +93,7 @@ async def test_a_failed_defragmentation_without_callers_does_not_stop_the_node(
     service = MaintenanceService(busy.node, tmp_path)
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0):
-            await service.defragment(REQUEST, by_nobody(TIMEOUT_S))
+            await service.defragment(REQUEST, anonymous_context(TIMEOUT_S))
 
     busy.node.stop()
     await eventually(lambda: not [task for task in asyncio.all_tasks() if task.get_name() == "raftkv-defragment"])
@@ -110,6 +110,6 @@ async def test_a_defragmentation_that_would_fill_the_disk_is_not_begun(
     busy.applier.release()
 
     with pytest.raises(ResourceExhausted, match="not enough room"):
-        await MaintenanceService(busy.node, tmp_path).defragment(REQUEST, by_nobody(TIMEOUT_S))
+        await MaintenanceService(busy.node, tmp_path).defragment(REQUEST, anonymous_context(TIMEOUT_S))
 
     assert done == []

@@ -19,7 +19,7 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import flight_pb2
 from raftkv.storage.flight_file import read_lines
 from tests.server.grpc_api import Api
-from tests.server.process import Servers, Serving
+from tests.server.process import ServerProcess, Servers
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -36,7 +36,7 @@ def events(lines: list[bytes]) -> list[dict[str, Any]]:
 
 
 @contextmanager
-def api_of(serving: Serving) -> Iterator[Api]:
+def api_of(serving: ServerProcess) -> Iterator[Api]:
     api = Api(serving.endpoint)
     yield api
     api.close()

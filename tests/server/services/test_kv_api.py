@@ -13,25 +13,25 @@ import pytest
 
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
-from tests.server.beside_etcd import Beside, delete_op, put_op, range_op, txn_op
+from tests.server.beside_etcd import NodeAndEtcd, delete_op, put_op, range_op, txn_op
 from tests.server.grpc_api import Api, Failed
 
 RangeRequest = rpc_pb2.RangeRequest
 Compare = rpc_pb2.Compare
 
 
-def fill(beside: Beside) -> None:
+def fill(node_and_etcd: NodeAndEtcd) -> None:
     """Three keys, one written twice, one deleted: revisions 1 to 6 of the test."""
     for name, value in ((b"a", b"1"), (b"b", b"3"), (b"c", b"2"), (b"a", b"9"), (b"d", b"0")):
-        beside.both(beside.put(name, value))
-    beside.both(beside.delete(b"d"))
+        node_and_etcd.both(node_and_etcd.put(name, value))
+    node_and_etcd.both(node_and_etcd.delete(b"d"))
 
 
 # Range
 
 
-def test_range_supports_every_option(beside: Beside) -> None:
-    fill(beside)
+def test_range_supports_every_option(node_and_etcd: NodeAndEtcd) -> None:
+    fill(node_and_etcd)
     for options in (
         {},
         {"limit": 2},
@@ -42,33 +42,33 @@ def test_range_supports_every_option(beside: Beside) -> None:
         {"keys_only": True, "limit": 1},
         {"serializable": False, "limit": 1, "sort_order": RangeRequest.DESCEND},
     ):
-        assert beside.both(beside.all(**options)).count == 3
+        assert node_and_etcd.both(node_and_etcd.all(**options)).count == 3
     for order, target in itertools.product(RangeRequest.SortOrder.values(), RangeRequest.SortTarget.values()):
-        beside.both(beside.all(sort_order=order, sort_target=target))
-        beside.both(beside.all(sort_order=order, sort_target=target, limit=2))
+        node_and_etcd.both(node_and_etcd.all(sort_order=order, sort_target=target))
+        node_and_etcd.both(node_and_etcd.all(sort_order=order, sort_target=target, limit=2))
     for bound, offset in itertools.product(
         ("min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision"), range(1, 6)
     ):
-        beside.both(lambda base, b=bound, o=offset: beside.all(**{b: base + o}))
+        node_and_etcd.both(lambda base, b=bound, o=offset: node_and_etcd.all(**{b: base + o}))
 
 
-def test_range_supports_one_key_open_ends_and_empty_ranges(beside: Beside) -> None:
-    fill(beside)
+def test_range_supports_one_key_open_ends_and_empty_ranges(node_and_etcd: NodeAndEtcd) -> None:
+    fill(node_and_etcd)
 
-    assert beside.both(beside.one(b"a")).kvs[0].value == b"9"
-    assert not beside.both(beside.one(b"d")).kvs
-    assert not beside.both(beside.one(b"nothing")).kvs
-    assert beside.both(RangeRequest(key=beside.key(b"b"), range_end=beside.end)).count == 2
-    assert beside.both(RangeRequest(key=beside.key(b"b"), range_end=beside.key(b"c"))).count == 1
-    assert beside.both(RangeRequest(key=b"\xff" * 8, range_end=b"\0")).count == 0
+    assert node_and_etcd.both(node_and_etcd.one(b"a")).kvs[0].value == b"9"
+    assert not node_and_etcd.both(node_and_etcd.one(b"d")).kvs
+    assert not node_and_etcd.both(node_and_etcd.one(b"nothing")).kvs
+    assert node_and_etcd.both(RangeRequest(key=node_and_etcd.key(b"b"), range_end=node_and_etcd.end)).count == 2
+    assert node_and_etcd.both(RangeRequest(key=node_and_etcd.key(b"b"), range_end=node_and_etcd.key(b"c"))).count == 1
+    assert node_and_etcd.both(RangeRequest(key=b"\xff" * 8, range_end=b"\0")).count == 0
 
 
-def test_range_reads_old_revisions(beside: Beside) -> None:
-    fill(beside)
+def test_range_reads_old_revisions(node_and_etcd: NodeAndEtcd) -> None:
+    fill(node_and_etcd)
 
     for offset in range(1, 7):
-        beside.both(lambda base, o=offset: beside.all(revision=base + o))
-        beside.both(lambda base, o=offset: beside.one(b"a", revision=base + o))
+        node_and_etcd.both(lambda base, o=offset: node_and_etcd.all(revision=base + o))
+        node_and_etcd.both(lambda base, o=offset: node_and_etcd.one(b"a", revision=base + o))
 
 
 @pytest.mark.long
@@ -83,45 +83,45 @@ def test_a_serializable_range_sees_the_nodes_own_writes(node: Api) -> None:
 # Put and DeleteRange
 
 
-def test_put_supports_every_option(beside: Beside) -> None:
-    beside.both(beside.put(b"k", b"1", prev_kv=True))
-    assert beside.both(beside.put(b"k", b"2", prev_kv=True)).prev_kv.value == b"1"
-    beside.both(beside.put(b"k", ignore_value=True))
-    assert beside.both(beside.put(b"k", ignore_value=True, prev_kv=True)).prev_kv.value == b"2"
-    beside.both(beside.put(b"k", b"3", ignore_lease=True))
-    beside.both(beside.put(b"k", ignore_value=True, ignore_lease=True))
-    beside.both(beside.put(b"empty"))
+def test_put_supports_every_option(node_and_etcd: NodeAndEtcd) -> None:
+    node_and_etcd.both(node_and_etcd.put(b"k", b"1", prev_kv=True))
+    assert node_and_etcd.both(node_and_etcd.put(b"k", b"2", prev_kv=True)).prev_kv.value == b"1"
+    node_and_etcd.both(node_and_etcd.put(b"k", ignore_value=True))
+    assert node_and_etcd.both(node_and_etcd.put(b"k", ignore_value=True, prev_kv=True)).prev_kv.value == b"2"
+    node_and_etcd.both(node_and_etcd.put(b"k", b"3", ignore_lease=True))
+    node_and_etcd.both(node_and_etcd.put(b"k", ignore_value=True, ignore_lease=True))
+    node_and_etcd.both(node_and_etcd.put(b"empty"))
 
-    assert beside.both(beside.one(b"k")).kvs[0].version == 6
+    assert node_and_etcd.both(node_and_etcd.one(b"k")).kvs[0].version == 6
 
 
-def test_delete_range_supports_every_option(beside: Beside) -> None:
-    fill(beside)
+def test_delete_range_supports_every_option(node_and_etcd: NodeAndEtcd) -> None:
+    fill(node_and_etcd)
 
-    assert beside.both(beside.delete(b"nothing")).deleted == 0
-    assert beside.both(beside.delete(b"a", prev_kv=True)).prev_kvs[0].value == b"9"
-    assert beside.both(beside.delete(b"a", prev_kv=True)).deleted == 0
-    assert beside.both(beside.delete(b"b", range_end=beside.end, prev_kv=True)).deleted == 2
-    assert beside.both(beside.all()).count == 0
+    assert node_and_etcd.both(node_and_etcd.delete(b"nothing")).deleted == 0
+    assert node_and_etcd.both(node_and_etcd.delete(b"a", prev_kv=True)).prev_kvs[0].value == b"9"
+    assert node_and_etcd.both(node_and_etcd.delete(b"a", prev_kv=True)).deleted == 0
+    assert node_and_etcd.both(node_and_etcd.delete(b"b", range_end=node_and_etcd.end, prev_kv=True)).deleted == 2
+    assert node_and_etcd.both(node_and_etcd.all()).count == 0
 
 
 # Txn
 
 
-def test_a_txn_answers_each_operation_and_has_one_revision(beside: Beside) -> None:
-    fill(beside)
+def test_a_txn_answers_each_operation_and_has_one_revision(node_and_etcd: NodeAndEtcd) -> None:
+    fill(node_and_etcd)
 
-    answer = beside.both(
+    answer = node_and_etcd.both(
         rpc_pb2.TxnRequest(
-            compare=[Compare(key=beside.key(b"a"), target=Compare.VALUE, result=Compare.EQUAL, value=b"9")],
+            compare=[Compare(key=node_and_etcd.key(b"a"), target=Compare.VALUE, result=Compare.EQUAL, value=b"9")],
             success=[
-                put_op(beside.put(b"a", b"10", prev_kv=True)),
-                range_op(beside.all()),
-                delete_op(beside.delete(b"b", prev_kv=True)),
-                put_op(beside.put(b"e", b"5")),
-                range_op(beside.all(keys_only=True)),
+                put_op(node_and_etcd.put(b"a", b"10", prev_kv=True)),
+                range_op(node_and_etcd.all()),
+                delete_op(node_and_etcd.delete(b"b", prev_kv=True)),
+                put_op(node_and_etcd.put(b"e", b"5")),
+                range_op(node_and_etcd.all(keys_only=True)),
             ],
-            failure=[range_op(beside.all())],
+            failure=[range_op(node_and_etcd.all())],
         )
     )
 
@@ -130,24 +130,26 @@ def test_a_txn_answers_each_operation_and_has_one_revision(beside: Beside) -> No
 
 
 @pytest.mark.parametrize("matches", [True, False])
-def test_nested_txns_select_their_branches(beside: Beside, matches: bool) -> None:
-    fill(beside)
-    version = Compare(key=beside.key(b"a"), target=Compare.VERSION, result=Compare.EQUAL, version=2 if matches else 7)
+def test_nested_txns_select_their_branches(node_and_etcd: NodeAndEtcd, matches: bool) -> None:
+    fill(node_and_etcd)
+    version = Compare(
+        key=node_and_etcd.key(b"a"), target=Compare.VERSION, result=Compare.EQUAL, version=2 if matches else 7
+    )
 
     def branch(name: bytes) -> list[rpc_pb2.RequestOp]:
         inner = rpc_pb2.TxnRequest(
             compare=[version],
-            success=[put_op(beside.put(name + b"1", b"then")), range_op(beside.all())],
-            failure=[delete_op(beside.delete(b"c"))],
+            success=[put_op(node_and_etcd.put(name + b"1", b"then")), range_op(node_and_etcd.all())],
+            failure=[delete_op(node_and_etcd.delete(b"c"))],
         )
-        return [txn_op(inner), put_op(beside.put(name, b"outer"))]
+        return [txn_op(inner), put_op(node_and_etcd.put(name, b"outer"))]
 
-    beside.both(rpc_pb2.TxnRequest(compare=[version], success=branch(b"s"), failure=branch(b"f")))
-    beside.both(beside.all())
+    node_and_etcd.both(rpc_pb2.TxnRequest(compare=[version], success=branch(b"s"), failure=branch(b"f")))
+    node_and_etcd.both(node_and_etcd.all())
 
 
-def test_a_txn_supports_every_compare(beside: Beside) -> None:
-    fill(beside)
+def test_a_txn_supports_every_compare(node_and_etcd: NodeAndEtcd) -> None:
+    fill(node_and_etcd)
     relations = (Compare.EQUAL, Compare.GREATER, Compare.LESS, Compare.NOT_EQUAL)
     for name, relation in itertools.product((b"a", b"nothing"), relations):
         for target, operand in (
@@ -157,34 +159,36 @@ def test_a_txn_supports_every_compare(beside: Beside) -> None:
             (Compare.VALUE, {"value": b"9"}),
             (Compare.LEASE, {"lease": 0}),
         ):
-            compare = Compare(key=beside.key(name), target=target, result=relation, **operand)
-            beside.both(rpc_pb2.TxnRequest(compare=[compare], success=[range_op(beside.one(b"a"))]))
-    whole = Compare(key=beside.prefix, range_end=beside.end, target=Compare.VERSION, result=Compare.LESS, version=3)
-    assert beside.both(rpc_pb2.TxnRequest(compare=[whole])).succeeded
+            compare = Compare(key=node_and_etcd.key(name), target=target, result=relation, **operand)
+            node_and_etcd.both(rpc_pb2.TxnRequest(compare=[compare], success=[range_op(node_and_etcd.one(b"a"))]))
+    whole = Compare(
+        key=node_and_etcd.prefix, range_end=node_and_etcd.end, target=Compare.VERSION, result=Compare.LESS, version=3
+    )
+    assert node_and_etcd.both(rpc_pb2.TxnRequest(compare=[whole])).succeeded
 
 
-def test_txns_without_writes_create_no_revision(beside: Beside) -> None:
-    fill(beside)
+def test_txns_without_writes_create_no_revision(node_and_etcd: NodeAndEtcd) -> None:
+    fill(node_and_etcd)
 
-    beside.both(rpc_pb2.TxnRequest())
-    beside.both(rpc_pb2.TxnRequest(success=[range_op(beside.all())]))
+    node_and_etcd.both(rpc_pb2.TxnRequest())
+    node_and_etcd.both(rpc_pb2.TxnRequest(success=[range_op(node_and_etcd.all())]))
 
-    beside.both(beside.one(b"a"))
+    node_and_etcd.both(node_and_etcd.one(b"a"))
 
 
 # Compact
 
 
 @pytest.mark.parametrize("physical", [False, True])
-def test_compacted_revisions_cannot_be_read(beside: Beside, physical: bool) -> None:
-    fill(beside)
+def test_compacted_revisions_cannot_be_read(node_and_etcd: NodeAndEtcd, physical: bool) -> None:
+    fill(node_and_etcd)
 
-    beside.both(lambda base: rpc_pb2.CompactionRequest(revision=base + 4, physical=physical))
+    node_and_etcd.both(lambda base: rpc_pb2.CompactionRequest(revision=base + 4, physical=physical))
 
     for offset in (3, 4, 5, 6, 7):
-        beside.both(lambda base, o=offset: beside.all(revision=base + o))
-    beside.both(lambda base: rpc_pb2.CompactionRequest(revision=base + 4))
-    beside.both(lambda base: rpc_pb2.CompactionRequest(revision=base + 1_000_000))
+        node_and_etcd.both(lambda base, o=offset: node_and_etcd.all(revision=base + o))
+    node_and_etcd.both(lambda base: rpc_pb2.CompactionRequest(revision=base + 4))
+    node_and_etcd.both(lambda base: rpc_pb2.CompactionRequest(revision=base + 1_000_000))
 
 
 # Headers
@@ -228,9 +232,9 @@ def test_a_write_through_one_node_is_visible_through_every_other(nodes: dict[str
 # Errors
 
 
-def bad_requests(beside: Beside) -> dict[str, object]:
+def bad_requests(node_and_etcd: NodeAndEtcd) -> dict[str, object]:
     """Requests that etcd refuses, alone and in a transaction."""
-    put, one, key = beside.put, beside.one, beside.key(b"k")
+    put, one, key = node_and_etcd.put, node_and_etcd.one, node_and_etcd.key(b"k")
     txn = rpc_pb2.TxnRequest
     return {
         "range without key": RangeRequest(),
@@ -255,9 +259,9 @@ def bad_requests(beside: Beside) -> dict[str, object]:
             success=[txn_op(txn(success=[put_op(put(b"%d" % n)) for n in range(128)])), put_op(put(b"k"))]
         ),
         "put twice": txn(success=[put_op(put(b"k")), put_op(put(b"k"))]),
-        "put and delete": txn(success=[put_op(put(b"k")), delete_op(beside.delete(b"k"))]),
+        "put and delete": txn(success=[put_op(put(b"k")), delete_op(node_and_etcd.delete(b"k"))]),
         "put in a deleted range": txn(
-            success=[put_op(put(b"k")), delete_op(beside.delete(b"a", range_end=beside.end))]
+            success=[put_op(put(b"k")), delete_op(node_and_etcd.delete(b"a", range_end=node_and_etcd.end))]
         ),
         "put twice across nesting": txn(success=[put_op(put(b"k")), txn_op(txn(failure=[put_op(put(b"k"))]))]),
         "txn with unknown lease": txn(success=[put_op(put(b"k", lease=77))]),
@@ -268,31 +272,37 @@ def bad_requests(beside: Beside) -> dict[str, object]:
     }
 
 
-def test_refused_kv_requests_have_etcds_codes_and_texts(beside: Beside) -> None:
-    beside.both(beside.put(b"k", b"kept"))
+def test_refused_kv_requests_have_etcds_codes_and_texts(node_and_etcd: NodeAndEtcd) -> None:
+    node_and_etcd.both(node_and_etcd.put(b"k", b"kept"))
 
-    for name, request in bad_requests(beside).items():
-        refusal = beside.both(request)
+    for name, request in bad_requests(node_and_etcd).items():
+        refusal = node_and_etcd.both(request)
         assert isinstance(refusal, Failed), name
         assert refusal.outcome == "not-applied", name
 
-    answer = beside.both(beside.all())
+    answer = node_and_etcd.both(node_and_etcd.all())
     assert [kv.value for kv in answer.kvs] == [b"kept"]
 
 
-def test_one_txn_may_delete_a_key_twice(beside: Beside) -> None:
-    beside.both(beside.put(b"k", b"v"))
+def test_one_txn_may_delete_a_key_twice(node_and_etcd: NodeAndEtcd) -> None:
+    node_and_etcd.both(node_and_etcd.put(b"k", b"v"))
 
-    beside.both(rpc_pb2.TxnRequest(success=[delete_op(beside.delete(b"k")), delete_op(beside.delete(b"k"))]))
-    beside.both(
+    node_and_etcd.both(
+        rpc_pb2.TxnRequest(success=[delete_op(node_and_etcd.delete(b"k")), delete_op(node_and_etcd.delete(b"k"))])
+    )
+    node_and_etcd.both(
         rpc_pb2.TxnRequest(
-            compare=[Compare(key=beside.key(b"k"))],
+            compare=[Compare(key=node_and_etcd.key(b"k"))],
             success=[
-                txn_op(rpc_pb2.TxnRequest(success=[put_op(beside.put(b"x"))], failure=[put_op(beside.put(b"x"))]))
+                txn_op(
+                    rpc_pb2.TxnRequest(
+                        success=[put_op(node_and_etcd.put(b"x"))], failure=[put_op(node_and_etcd.put(b"x"))]
+                    )
+                )
             ],
         )
     )
-    beside.both(beside.all())
+    node_and_etcd.both(node_and_etcd.all())
 
 
 @pytest.mark.long

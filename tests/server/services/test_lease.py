@@ -22,10 +22,10 @@ from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services.lease import REQUESTS_WAITING_MAX, STREAMS_PER_CONNECTION_MAX, LeaseService
 from raftkv.server.services.renewals import Renewals
 from raftkv.state.auth import ANONYMOUS
-from tests.node.support import member, settled
-from tests.server.beside_etcd import Beside, delete_op, put_op
+from tests.node.support import member, run_pending_callbacks
+from tests.server.beside_etcd import NodeAndEtcd, delete_op, put_op
 from tests.server.calls_counted import calls_in_flight
-from tests.server.gates import by_nobody
+from tests.server.gates import anonymous_context
 from tests.server.grpc_api import Api, Failed
 from tests.server.http2_client import speaking_http2
 from tests.server.leasing import KeepAlive, granted, keeping_alive, lease, new_id
@@ -91,7 +91,7 @@ def test_lease_id_0_requests_a_random_id(node: Api) -> None:
 
 @pytest.mark.parametrize("lease_id", [0, -1, 77, 2**63 - 1])
 def test_requests_for_unknown_leases_get_etcds_answers(node: Api, etcd: Api, lease_id: int) -> None:
-    both = Beside(node, etcd)
+    both = NodeAndEtcd(node, etcd)
     for request in (Revoke(ID=lease_id), TimeToLive(ID=lease_id), TimeToLive(ID=lease_id, keys=True)):
         ours, theirs = (both.plain(api, lease(api, request)) for api in (node, etcd))
         assert ours == theirs
@@ -107,14 +107,14 @@ def test_attaching_and_expiring_keys_of_a_lease_gets_etcds_answers(node: Api, et
     """Keys are attached and detached in every possible way. The remaining ones are deleted together, in one watch
     response.
     """
-    both = Beside(node, etcd)
+    both = NodeAndEtcd(node, etcd)
     lease_id, other_id = new_id(), new_id()
     lives = {api: [both.plain(api, answer) for answer in a_life(both, api, lease_id, other_id)] for api in (node, etcd)}
 
     assert lives[node] == lives[etcd]
 
 
-def a_life(both: Beside, api: Api, lease_id: int, other_id: int) -> Iterator[Any]:
+def a_life(both: NodeAndEtcd, api: Api, lease_id: int, other_id: int) -> Iterator[Any]:
     def asked(which: int, *, with_keys: bool) -> Any:
         answer = lease(api, TimeToLive(ID=which, keys=with_keys))
         if answer.TTL > 0:
@@ -188,7 +188,7 @@ def test_lease_renewals_are_answered_in_order(node: Api) -> None:
 
 
 def test_lease_renewals_and_the_end_of_their_stream_equal_etcds(node: Api, etcd: Api) -> None:
-    both, lease_id, seen = Beside(node, etcd), new_id(), {}
+    both, lease_id, seen = NodeAndEtcd(node, etcd), new_id(), {}
     for api in (node, etcd):
         granted(api, HOUR_S, lease_id)
         with keeping_alive(api, HAS_LEADER) as stream:
@@ -242,11 +242,11 @@ async def test_responses_to_a_client_that_never_reads_its_renewals_are_limited(t
         await only.leads()
         service = lease_service(only.node)
         client = Caller()
-        serving = asyncio.create_task(service.keep_alive(client.flood(), client, by_nobody(1.0)))
+        serving = asyncio.create_task(service.keep_alive(client.flood(), client, anonymous_context(1.0)))
 
         await eventually(lambda: client.is_written_to)
         await only.put(b"k")
-        await settled()
+        await run_pending_callbacks()
 
         assert client.asked <= 2 * REQUESTS_WAITING_MAX + 1
         serving.cancel()
@@ -336,21 +336,22 @@ async def test_too_many_renewal_streams_of_one_connection_are_refused(tmp_path: 
         service = lease_service(only.node)
         streams = [Caller() for _ in range(STREAMS_PER_CONNECTION_MAX)]
         calls = [
-            asyncio.create_task(service.keep_alive(stream.silence(), stream, by_nobody(1.0))) for stream in streams
+            asyncio.create_task(service.keep_alive(stream.silence(), stream, anonymous_context(1.0)))
+            for stream in streams
         ]
-        await settled()
+        await run_pending_callbacks()
 
         refused, other = Caller(), Caller(connection="127.0.0.1:2")
         with pytest.raises(ResourceExhausted, match=r"too many lease keep-alive streams.*has 1000"):
-            await service.keep_alive(refused.silence(), refused, by_nobody(1.0))
-        calls.append(asyncio.create_task(service.keep_alive(other.silence(), other, by_nobody(1.0))))
-        await settled()
+            await service.keep_alive(refused.silence(), refused, anonymous_context(1.0))
+        calls.append(asyncio.create_task(service.keep_alive(other.silence(), other, anonymous_context(1.0))))
+        await run_pending_callbacks()
         assert not any(call.done() for call in calls)
 
         calls[0].cancel()
         await asyncio.wait(calls[:1])
-        calls.append(asyncio.create_task(service.keep_alive(refused.silence(), refused, by_nobody(1.0))))
-        await settled()
+        calls.append(asyncio.create_task(service.keep_alive(refused.silence(), refused, anonymous_context(1.0))))
+        await run_pending_callbacks()
         assert not calls[-1].done(), "there is room again"
         service.stop()
         ends = await asyncio.gather(*calls[1:], return_exceptions=True)

@@ -16,7 +16,7 @@ import raftkv
 from raftkv.errors import FailedPrecondition
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
-from tests.failover.conftest import PATIENT
+from tests.failover.conftest import LONG_TIMEOUT_FLAGS
 from tests.failover.load import load, write
 from tests.needs import needs
 from tests.server.grpc_api import Api, Failed
@@ -30,7 +30,7 @@ NOT_LEADER = Failed("FAILED_PRECONDITION", "etcdserver: not leader")
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[LocalCluster]:
-    with LocalCluster.temporary(nodes=3, proxy=False, flags=PATIENT) as cluster:
+    with LocalCluster.temporary(nodes=3, proxy=False, flags=LONG_TIMEOUT_FLAGS) as cluster:
         cluster.up()
         yield cluster
 

@@ -24,8 +24,8 @@ from raftkv.server.services.range_stream import RangeStreamService
 from raftkv.state.auth import ANONYMOUS, THE_NODE, Caller
 from tests.node.support import TIMEOUT_S, Member, commands, member
 from tests.server.grpc_api import Api
-from tests.server.process import Serving
-from tests.state.auth.support import BOTH, switching_on, user_with
+from tests.server.process import ServerProcess
+from tests.state.auth.support import READ_WRITE, changes_adding_user, changes_enabling_auth
 from tests.state.machine.support import compact, delete, put
 
 GRPC_BYTES_MAX = 4 << 20
@@ -117,7 +117,7 @@ async def test_the_header_is_in_the_last_message_wherever_a_step_ends(
 
 
 @pytest.mark.long
-def test_messages_with_only_keys_stay_below_the_limit_of_grpc(alone: Serving) -> None:
+def test_messages_with_only_keys_stay_below_the_limit_of_grpc(alone: ServerProcess) -> None:
     with closing(Api(alone.endpoint)) as api:
         for number in range(5):
             assert isinstance(api.put(b"huge/%d" % number + bytes(1_400_000), b""), rpc.PutResponse)
@@ -213,7 +213,7 @@ async def test_an_abandoned_stream_does_not_keep_old_revisions(one: Member) -> N
 
 async def test_a_stream_needs_the_permission_for_its_range_until_its_end(one: Member) -> None:
     await fill(one, keys=1500, value_bytes=1000)
-    changes = (*user_with("bob", (b"k", b"l", BOTH)), *switching_on())
+    changes = (*changes_adding_user("bob", (b"k", b"l", READ_WRITE)), *changes_enabling_auth())
     await submit(one, *(store_pb2.Command(auth=change) for change in changes))
     bob, request = Caller("bob", one.machine.records.users.revision), rpc.RangeRequest(key=b"k", range_end=b"l")
     with pytest.raises(PermissionDenied):
@@ -223,7 +223,7 @@ async def test_a_stream_needs_the_permission_for_its_range_until_its_end(one: Me
 
     async with aclosing(stream(one, request, bob)) as messages:
         await anext(messages)
-        await submit(one, *(store_pb2.Command(auth=change) for change in user_with("eve")))
+        await submit(one, *(store_pb2.Command(auth=change) for change in changes_adding_user("eve")))
 
         with pytest.raises(InvalidArgument, match=r"^etcdserver: revision of auth store is old$"):
             await merged(messages)
@@ -269,7 +269,7 @@ async def test_a_stream_with_only_a_sort_target_is_sorted_like_range(one: Member
 
 
 @pytest.mark.long
-def test_a_grpc_client_reads_a_long_range_as_a_stream(alone: Serving, api: Api) -> None:
+def test_a_grpc_client_reads_a_long_range_as_a_stream(alone: ServerProcess, api: Api) -> None:
     for number in range(6):
         api.put(b"stream/%d" % number, b"v" * 1_500_000)
     request = rpc.RangeRequest(key=b"stream/", range_end=b"stream0")

@@ -16,8 +16,8 @@ from raftkv.pb import rpc_pb2
 from raftkv.server.services import renewals
 from raftkv.server.services.renewals import ROUTINE_LEASES_MAX, Routine
 from raftkv.state.lease.clock import ClockView
-from tests.node.support import member, new_raft, settled
-from tests.server.gates import by_nobody
+from tests.node.support import member, new_raft, run_pending_callbacks
+from tests.server.gates import anonymous_context
 from tests.server.services.test_lease import lease_service
 from tests.support import PROGRAM_S, eventually
 
@@ -86,7 +86,7 @@ class Client:
     def __init__(self, service):
         self.answered = []
         self._requests = asyncio.Queue()
-        self.task = asyncio.create_task(service.keep_alive(self._each(), self, by_nobody(PROGRAM_S)))
+        self.task = asyncio.create_task(service.keep_alive(self._each(), self, anonymous_context(PROGRAM_S)))
 
     async def _each(self):
         while True:
@@ -97,7 +97,7 @@ class Client:
 
     async def renew(self, lease_id):
         self._requests.put_nowait(rpc_pb2.LeaseKeepAliveRequest(ID=lease_id).SerializeToString())
-        await settled()
+        await run_pending_callbacks()
 
 
 @asynccontextmanager
@@ -111,7 +111,7 @@ async def fleet(path, monkeypatch, count, *, next_advance_s):
         service = lease_service(only.node)
         clients = {number: Client(service) for number in range(1, count + 1)}
         for number, client in clients.items():
-            await service.grant(rpc_pb2.LeaseGrantRequest(ID=number, TTL=HOUR_S), by_nobody(PROGRAM_S))
+            await service.grant(rpc_pb2.LeaseGrantRequest(ID=number, TTL=HOUR_S), anonymous_context(PROGRAM_S))
             await client.renew(number)
         await eventually(lambda: all(client.answered for client in clients.values()))
         try:

@@ -16,7 +16,7 @@ from raftkv.server.calls.long_reads import LongReadLimit
 from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services import batches as store_service
 from raftkv.server.services.batches import SEND_AWAY_MAX_S, StoreService
-from tests.server.gates import by_nobody
+from tests.server.gates import anonymous_context
 
 STOPPING = cast(Node, SimpleNamespace(serving=SimpleNamespace(is_stopping=True)))
 LIMITS = WriteChecks(request_bytes_max=1024, txn_ops_max=1)
@@ -33,7 +33,7 @@ async def test_a_batch_refused_by_a_closing_node_is_reported_as_not_applied() ->
     await asyncio.sleep(0)
 
     with pytest.raises(Unavailable) as refused:
-        await store.batch(EMPTY, by_nobody(1.0))
+        await store.batch(EMPTY, anonymous_context(1.0))
 
     assert refused.value.outcome is Outcome.NOT_APPLIED
     await going
@@ -57,4 +57,4 @@ async def test_a_closing_node_waits_a_limited_time_for_its_clients_to_leave(monk
 
 async def _asks(store: StoreService) -> Any:
     await asyncio.sleep(0.005)
-    return await store.batch(EMPTY, by_nobody(1.0))
+    return await store.batch(EMPTY, anonymous_context(1.0))

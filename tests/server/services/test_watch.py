@@ -22,17 +22,17 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import paths, rpc_pb2
 from tests.needs import needs
 from tests.rigs.gauges import MIB, heap_bytes
-from tests.server.beside_etcd import Beside
+from tests.server.beside_etcd import NodeAndEtcd
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import Servers
 from tests.server.watching import WatchStream, watching
 from tests.support import WAIT_S, wait_for
 
-Script = Callable[[Beside, Api, WatchStream], list[Any]]
+Script = Callable[[NodeAndEtcd, Api, WatchStream], list[Any]]
 FILTERS = rpc_pb2.WatchCreateRequest
 
 
-def beside(script: Script, both: Beside) -> None:
+def beside(script: Script, both: NodeAndEtcd) -> None:
     """Run a script on etcd and on raftkv. Both must return the same."""
     collected = {}
     for api in (both.theirs, both.ours):
@@ -45,12 +45,12 @@ def beside(script: Script, both: Beside) -> None:
     assert collected[both.ours] == collected[both.theirs]
 
 
-def put(both: Beside, api: Api, name: bytes, value: bytes = b"") -> int:
+def put(both: NodeAndEtcd, api: Api, name: bytes, value: bytes = b"") -> int:
     revision: int = api.kv(both.put(name, value)).header.revision
     return revision
 
 
-def lives_of_a_watch(both: Beside, api: Api, stream: WatchStream) -> list[Any]:
+def lives_of_a_watch(both: NodeAndEtcd, api: Api, stream: WatchStream) -> list[Any]:
     answers = [stream.created(both.key(b"a"), prev_kv=True)]
     answers.append(stream.created(both.key(b"idle")))  # etcd 3.5 reports progress only on a stream with a watch.
     for value in (b"1", b"2"):
@@ -67,12 +67,12 @@ def lives_of_a_watch(both: Beside, api: Api, stream: WatchStream) -> list[Any]:
     return [*answers, stream.next()]
 
 
-def ids(both: Beside, api: Api, stream: WatchStream) -> list[Any]:
+def ids(both: NodeAndEtcd, api: Api, stream: WatchStream) -> list[Any]:
     asked = [{}, {}, {"watch_id": 7}, {"watch_id": 7}, {"watch_id": 2}, {}, {"watch_id": -3}, {"watch_id": 0}]
     return [stream.created(both.key(b"a"), **options) for options in asked]
 
 
-def ranges(both: Beside, api: Api, stream: WatchStream) -> list[Any]:
+def ranges(both: NodeAndEtcd, api: Api, stream: WatchStream) -> list[Any]:
     answers = [stream.created(both.key(b"b"), both.key(b"a")), stream.created(both.key(b"b"), both.key(b"b"))]
     answers += [stream.created(both.key(b"m"), both.key(b"p")), stream.created(b""), stream.created(b"z", b"\0")]
     for name in (b"l", b"m", b"o", b"p"):
@@ -80,7 +80,7 @@ def ranges(both: Beside, api: Api, stream: WatchStream) -> list[Any]:
     return [*answers, stream.next(), stream.next()]
 
 
-def history(both: Beside, api: Api, stream: WatchStream) -> list[Any]:
+def history(both: NodeAndEtcd, api: Api, stream: WatchStream) -> list[Any]:
     first = put(both, api, b"h1")
     for name in (b"h2", b"x", b"h1"):
         put(both, api, name)
@@ -92,7 +92,7 @@ def history(both: Beside, api: Api, stream: WatchStream) -> list[Any]:
     return answers
 
 
-def future(both: Beside, api: Api, stream: WatchStream) -> list[Any]:
+def future(both: NodeAndEtcd, api: Api, stream: WatchStream) -> list[Any]:
     now = put(both, api, b"f")
     answers = [stream.created(both.key(b"f"), start_revision=now + 3)]
     for _ in range(4):
@@ -100,7 +100,7 @@ def future(both: Beside, api: Api, stream: WatchStream) -> list[Any]:
     return [*answers, stream.next(), stream.next()]
 
 
-def transactions(both: Beside, api: Api, stream: WatchStream) -> list[Any]:
+def transactions(both: NodeAndEtcd, api: Api, stream: WatchStream) -> list[Any]:
     answers = [stream.created(both.prefix, both.end, prev_kv=True)]
     put(both, api, b"t0")
     puts = [rpc_pb2.RequestOp(request_put=both.put(b"t%d" % number, b"v")) for number in range(3)]
@@ -110,7 +110,7 @@ def transactions(both: Beside, api: Api, stream: WatchStream) -> list[Any]:
     return [*answers, stream.next(), stream.next(), stream.next()]
 
 
-def half_closed(both: Beside, api: Api, stream: WatchStream) -> list[Any]:
+def half_closed(both: NodeAndEtcd, api: Api, stream: WatchStream) -> list[Any]:
     answers = [stream.created(both.key(b"a"))]
     stream.send(rpc_pb2.WatchRequest())
     stream.stop_sending()
@@ -122,7 +122,7 @@ def half_closed(both: Beside, api: Api, stream: WatchStream) -> list[Any]:
     "script", [lives_of_a_watch, ids, ranges, history, future, transactions, half_closed], ids=lambda f: f.__name__
 )
 def test_watch_streams_get_etcds_answers(script: Script, node: Api, etcd: Api) -> None:
-    beside(script, Beside(node, etcd))
+    beside(script, NodeAndEtcd(node, etcd))
 
 
 @pytest.mark.long
@@ -137,7 +137,7 @@ def test_a_stream_without_watches_answers_a_request_for_progress(api: Api) -> No
 
 
 def test_watches_from_compacted_revisions_get_etcds_answers(servers: Servers, etcd: Api) -> None:
-    def script(both: Beside, api: Api, stream: WatchStream) -> list[Any]:
+    def script(both: NodeAndEtcd, api: Api, stream: WatchStream) -> list[Any]:
         revisions = [put(both, api, b"c%d" % (number % 2)) for number in range(6)]
         api.kv(rpc_pb2.CompactionRequest(revision=revisions[3], physical=True))
         answers: list[Any] = []
@@ -151,7 +151,7 @@ def test_watches_from_compacted_revisions_get_etcds_answers(servers: Servers, et
         return answers
 
     api = Api(servers.start().ready().endpoint)
-    beside(script, Beside(api, etcd))
+    beside(script, NodeAndEtcd(api, etcd))
     api.close()
 
 
@@ -345,7 +345,7 @@ def test_one_node_serves_ten_thousand_watches(servers: Servers) -> None:
 
 @needs("etcdctl")
 def test_etcdctl_watch_works_with_raftkv(node: Api, etcd: Api) -> None:
-    both = Beside(node, etcd)
+    both = NodeAndEtcd(node, etcd)
     outputs = []
     for api in (both.theirs, both.ours):
         first = put(both, api, b"a", b"1")

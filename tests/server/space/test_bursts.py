@@ -12,7 +12,7 @@ import raftkv
 import raftkv.testing
 from raftkv.pb import rpc_pb2
 from tests.server.space.test_keeper import FLAGS, QUOTA
-from tests.state.auth.signing_in import Side
+from tests.state.auth.signing_in import ServerWithUsers
 from tests.support import WAIT_S, wait_for
 
 pytestmark = pytest.mark.long
@@ -29,7 +29,7 @@ def put_in_batches(endpoint):
 
 
 def put_as_in_etcd(endpoint):
-    with closing(Side(endpoint)) as side:
+    with closing(ServerWithUsers(endpoint)) as side:
         for _ in range(COUNT // 2):
             side.call("etcdserverpb.KV", "Put", **PUT)
             side.call("etcdserverpb.KV", "Txn", success=[rpc_pb2.RequestOp(request_put=PUT)])

@@ -20,7 +20,7 @@ from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.profiles import profile_of
 from raftkv.server.space.keeper import SpaceKeeper
 from raftkv.state.auth import ANONYMOUS
-from tests.server.gates import by_nobody
+from tests.server.gates import anonymous_context
 from tests.server.profiles import profiles_of
 
 
@@ -108,7 +108,7 @@ async def test_if_room_comes_too_late_only_what_a_full_store_accepts_passes(
 
     with pytest.raises(ResourceExhausted) if is_refused else nullcontext():
         await limits.check_space(
-            None, validation.check_built(store_pb2.Command(**{operation: message}), ANONYMOUS), by_nobody(0.01)
+            None, validation.check_built(store_pb2.Command(**{operation: message}), ANONYMOUS), anonymous_context(0.01)
         )
 
 
@@ -123,9 +123,9 @@ async def test_commits_between_any_two_looks_at_the_size_refuse_no_write(monkeyp
         limits = WriteChecks(request_bytes_max=99, txn_ops_max=9, space=keeper, is_making_room=capacity.is_making_room)
 
         if is_batch:
-            assert await limits.check_space_later(None, [put, put], by_nobody(60)) == [None, None], looks
+            assert await limits.check_space_later(None, [put, put], anonymous_context(60)) == [None, None], looks
         else:
-            await limits.check_space(None, put, by_nobody(60))
+            await limits.check_space(None, put, anonymous_context(60))
 
 
 def test_a_write_is_not_refused_for_an_alarm_that_ends_during_its_check():

@@ -19,7 +19,7 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.pb.evictable import EVICTABLE_LEASES
 from raftkv.server.space.keeper import POLL_INTERVAL_S
 from tests.failover.test_unequal_members import limit_memory, serve
-from tests.state.auth.signing_in import Side
+from tests.state.auth.signing_in import ServerWithUsers
 from tests.support import WAIT_S, wait_for
 
 pytestmark = pytest.mark.long
@@ -64,7 +64,7 @@ def test_history_stays_until_its_removal_frees_space_and_then_only_the_oldest_go
     with (
         raftkv.testing.cluster(1, flags=FLAGS) as cluster,
         cluster.connect(timeout=WAIT_S) as kv,
-        closing(Side(cluster.endpoints[0])) as side,
+        closing(ServerWithUsers(cluster.endpoints[0])) as side,
     ):
         side.call("etcdserverpb.Lease", "LeaseGrant", ID=LEASE, TTL=3600)
         kv.put("cached", "1", lease=LEASE)

@@ -17,7 +17,7 @@ from raftkv.server.space.capacity import OwnProfile
 from raftkv.server.space.keeper import POLL_INTERVAL_S
 from tests.failover.test_unequal_members import serve
 from tests.server.space.test_keeper import FLAGS, PERCENT, QUOTA, compacted
-from tests.state.auth.signing_in import Side
+from tests.state.auth.signing_in import ServerWithUsers
 from tests.state.machine.support import apply, open_machine, put
 from tests.support import WAIT_S, wait_for
 
@@ -53,7 +53,7 @@ def test_a_member_can_restart_at_each_stage_of_a_store_that_fills_up():
         cluster.use_command("n1", serve(*FLAGS))
         cluster.up()
         with raftkv.connect(cluster.endpoint("n1"), timeout=WAIT_S) as kv:
-            with closing(Side(cluster.endpoint("n1"))) as side:
+            with closing(ServerWithUsers(cluster.endpoint("n1"))) as side:
                 side.call("etcdserverpb.Lease", "LeaseGrant", ID=EVICTABLE_LEASES[0], TTL=3600)
             for number in range(55):
                 kv.put(f"cache/{number}", PERCENT, lease=EVICTABLE_LEASES[0])

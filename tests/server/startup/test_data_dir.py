@@ -16,7 +16,7 @@ import raftkv
 from raftkv.pb import rpc_pb2
 from raftkv.storage import DataDir
 from tests.server.grpc_api import Api
-from tests.server.process import Servers, Serving, servers_in
+from tests.server.process import ServerProcess, Servers, servers_in
 from tests.support import copy_data_dir
 
 pytestmark = pytest.mark.long
@@ -154,11 +154,11 @@ def test_a_member_starts_at_a_new_address_with_the_members_of_the_first_start(se
     serving.ready()
 
 
-def pair(servers: Servers) -> tuple[str, str, Callable[..., Serving]]:
+def pair(servers: Servers) -> tuple[str, str, Callable[..., ServerProcess]]:
     """URLs of two members, and a function that starts one with a value of --initial-cluster."""
     urls = {f"n{number}": f"http://127.0.0.1:{port}" for number, port in enumerate(servers.ports(2), 1)}
 
-    def start(name: str, members: str, *flags: str) -> Serving:
+    def start(name: str, members: str, *flags: str) -> ServerProcess:
         url = ("--listen-peer-urls", urls[name], "--initial-advertise-peer-urls", urls[name])
         data_dir = servers.directory / name
         return servers.start("--name", name, *url, "--initial-cluster", members, *flags, data_dir=data_dir).ready()

@@ -29,7 +29,7 @@ from raftkv.startup.decision import Create, Facts, Rebuild, Step
 from raftkv.startup.facts import next_step
 from raftkv.storage import DataDir, Identity
 from raftkv.transport.discovery import ask_for_roster
-from tests.server.process import Servers, Serving, servers_in
+from tests.server.process import ServerProcess, Servers, servers_in
 from tests.support import free_port, wait_for
 
 WAIT_S = 30.0
@@ -135,7 +135,7 @@ async def test_a_waiting_node_learns_from_a_running_member_that_it_has_lost_its_
     assert lost.peer_urls == ["http://10.0.0.2:2380"]
 
 
-def shown(node: Serving) -> dict[str, Any]:
+def shown(node: ServerProcess) -> dict[str, Any]:
     """The output of `raftkv tie-breaker show`."""
     command = [sys.executable, "-m", "raftkv", "--endpoints", node.endpoint, "tie-breaker", "show", "-w", "json"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -159,7 +159,7 @@ def test_after_a_power_cut_a_member_without_data_waits_for_the_other_one(
     members = ",".join(f"{name}=http://127.0.0.1:{peer}" for name, (_, peer) in ports.items())
     flags = {"n1": ("--voters", "2"), "n2": ("--join", f"http://127.0.0.1:{ports['n1'][0]}")}
 
-    def start(name: str) -> Serving:
+    def start(name: str) -> ServerProcess:
         client, peer = ports[name]
         return servers.run(
             *("--name", name, "--tie-breaker", f"file://{tmp_path}/ties"),

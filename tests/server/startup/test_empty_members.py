@@ -18,7 +18,7 @@ import raftkv
 from raftkv.startup.bootstrap import ask_members
 from raftkv.startup.decision import WAS_CALLED
 from raftkv.version import LEARNERS_MAX
-from tests.server.process import READY, WAIT_S, servers_in
+from tests.server.process import READY_LOG_LINE, WAIT_S, servers_in
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -48,7 +48,7 @@ class Hosts:
 
     def create(self, members):
         for node in [self.start(name, members, state="new") for name in members.split()]:
-            node.wait_for(READY)
+            node.wait_for(READY_LOG_LINE)
         self.run("raftkv put k v")
 
     def empty(self, *names):
@@ -72,7 +72,7 @@ class Hosts:
         wait_for(is_done)
 
     def has_data(self, name):
-        self.nodes[name].wait_for(READY)
+        self.nodes[name].wait_for(READY_LOG_LINE)
         with raftkv.connect(self.nodes[name].endpoint, timeout=WAIT_S) as kv:
             return kv.get("k") is not None
 
@@ -128,7 +128,7 @@ def test_the_advice_for_a_member_that_was_built_again_at_a_new_address_works(hos
 def test_the_advice_of_join_for_a_name_in_use_works_beside_one_voter(hosts):
     hosts.create("n1")
     join = ("--join", hosts.url("n1", "client"))
-    hosts.start("n2", "", *join).wait_for(READY)
+    hosts.start("n2", "", *join).wait_for(READY_LOG_LINE)
     advice = advice_in(
         hosts.servers.start("--name", "n2", *join, "--initial-advertise-peer-urls", hosts.url("new")).refusal(2)
     )
@@ -162,7 +162,7 @@ def test_the_advice_for_an_empty_majority_works(hosts):
 def test_without_a_state_an_empty_majority_waits_for_the_member_with_the_data(hosts):
     members = ("n1", "n2", "n3")
     for node in [hosts.start(name, "n1 n2 n3") for name in members]:
-        node.wait_for(READY)
+        node.wait_for(READY_LOG_LINE)
     hosts.run("raftkv put k v")
     hosts.nodes["n1"].kill()
     hosts.empty("n2", "n3")
@@ -261,7 +261,7 @@ def test_a_node_joins_a_moved_member_through_its_call_and_advises_the_update(hos
     hosts.nodes["n1"].stop()
     client_url = hosts.url("n1", "client")
     old_urls = ("--initial-advertise-peer-urls", hosts.url("n1"), "--listen-client-urls", client_url)
-    hosts.start("n1", "", *old_urls, at="new").wait_for(READY)
+    hosts.start("n1", "", *old_urls, at="new").wait_for(READY_LOG_LINE)
     joining = hosts.start("n2", "", "--join", client_url)
     joining.wait_for("if the member has moved, run raftkv member update n1")
     joining.wait_for("is a voting member now")
@@ -330,7 +330,7 @@ def test_the_advice_for_an_empty_member_whose_flags_describe_another_cluster_wor
 def test_an_empty_member_whose_last_list_names_no_other_member_returns_after_all_have_restarted(hosts):
     hosts.create("n1 n2 n3")
     hosts.nodes["n3"].stop()
-    hosts.start("n3", "n3 n4 n5").wait_for(READY)
+    hosts.start("n3", "n3 n4 n5").wait_for(READY_LOG_LINE)
     hosts.empty("n3")
     for name in ("n1", "n2"):
         hosts.nodes[name].stop()
@@ -382,7 +382,7 @@ def test_the_advice_to_join_another_cluster_works_and_the_growing_cluster_warns_
     hosts.empty("n1")
     flags = f"--name n1 --data-dir n1 --initial-cluster {hosts.listing('n1')} --initial-advertise-peer-urls {hosts.url('n1')}"
     hosts.run(f"raftkv snapshot restore saved.db {flags}")
-    hosts.start("n1", "n1 n2 n3").wait_for(READY)
+    hosts.start("n1", "n1 n2 n3").wait_for(READY_LOG_LINE)
     waiting = hosts.start("n2", "n1 n2 n3", state="new")
     urls = re.search(r"--join (\S+)", waiting.wait_for("another cluster id"))[1]
 
@@ -412,11 +412,11 @@ def test_an_empty_member_returns_although_a_listed_address_leads_to_another_clus
 def test_an_empty_member_returns_beside_one_that_has_never_started(hosts):
     members = "n1 n2 n3 n4 n5"
     for node in [hosts.start(name, members, state="new") for name in members.split()[:4]]:
-        node.wait_for(READY)
+        node.wait_for(READY_LOG_LINE)
     hosts.run("raftkv put k v")
     hosts.empty("n2")
 
-    hosts.start("n2", members, state="new").wait_for(READY)
+    hosts.start("n2", members, state="new").wait_for(READY_LOG_LINE)
 
     assert hosts.has_data("n2")
 
@@ -426,7 +426,7 @@ def test_the_advice_for_ignored_settings_works(hosts):
         return subprocess.run(hosts.command("raftkv cluster-size"), capture_output=True, text=True).stdout
 
     wanted = ("--voters", "3", "--replace-after", "10m")
-    hosts.start("n1", "n1", "--voters", "1", "--replace-after", "5m", state="new").wait_for(READY)
+    hosts.start("n1", "n1", "--voters", "1", "--replace-after", "5m", state="new").wait_for(READY_LOG_LINE)
     wait_for(lambda: "5m" in settings())
     hosts.nodes["n1"].stop()
     node = hosts.start("n1", "n1", *wanted)

@@ -23,7 +23,7 @@ from raftkv.state.machine import Bootstrap, StateMachine
 from raftkv.state.replicated_limits import JUMP_BASE
 from raftkv.storage import DataDir, Identity, Wal
 from raftkv.version import CLUSTER_VERSION
-from tests.server.process import READY, Servers, Serving
+from tests.server.process import READY_LOG_LINE, ServerProcess, Servers
 from tests.support import free_port
 
 CLUSTER = 7
@@ -137,9 +137,11 @@ class Three:
         self._ports = dict(zip(("n1", "n2", "n3"), servers.ports(3), strict=True))
         self.nodes = {name: self.start(name) for name in self._ports}
         for node in self.nodes.values():
-            node.wait_for(READY)  # Otherwise, the others could commit a late announcement without the survivor.
+            node.wait_for(
+                READY_LOG_LINE
+            )  # Otherwise, the others could commit a late announcement without the survivor.
 
-    def start(self, name: str, *flags: str) -> Serving:
+    def start(self, name: str, *flags: str) -> ServerProcess:
         url = f"http://127.0.0.1:{self._ports[name]}"
         members = ",".join(f"{other}=http://127.0.0.1:{port}" for other, port in self._ports.items())
         return self._servers.start(

@@ -7,7 +7,7 @@ import urllib.request
 import pytest
 
 import raftkv
-from tests.server.process import LISTENING, READY
+from tests.server.process import LISTENING, READY_LOG_LINE
 
 pytestmark = pytest.mark.long
 
@@ -20,7 +20,7 @@ def urls_after(node, text):
 
 
 def members_at(node):
-    with raftkv.connect(urls_after(node, READY)[0]) as kv:
+    with raftkv.connect(urls_after(node, READY_LOG_LINE)[0]) as kv:
         return {one.name: one for one in kv.members(timeout=30)}
 
 
@@ -48,7 +48,7 @@ def test_a_restarted_member_publishes_its_new_peer_port_while_it_is_alone_and_ke
     first = servers.run("--name=n1", *EVERYWHERE)
     alone = members_at(first)["n1"]
     assert (alone.id, list(alone.peer_urls)) == (before.id, urls_after(first, "for peers"))
-    second = servers.run("--name=n2", *EVERYWHERE, "--join", urls_after(first, READY)[0])
+    second = servers.run("--name=n2", *EVERYWHERE, "--join", urls_after(first, READY_LOG_LINE)[0])
     second.wait_for("is a voting member now")
     assert first.stop() == 0
 

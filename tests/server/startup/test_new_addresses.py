@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 import raftkv
-from tests.server.process import Servers, Serving
+from tests.server.process import ServerProcess, Servers
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -28,7 +28,7 @@ class Trio:
     def move(self, *names: str) -> None:
         self.urls |= {name: f"http://127.0.0.1:{self._servers.ports(1)[0]}" for name in names}
 
-    def start(self, name: str, *flags: str) -> Serving:
+    def start(self, name: str, *flags: str) -> ServerProcess:
         url = self.urls[name]
         own = ("--name", name, "--listen-peer-urls", url, "--initial-advertise-peer-urls", url)
         data_dir = self._servers.directory / name
@@ -101,7 +101,7 @@ def test_a_node_that_only_joins_does_not_help_empty_nodes_to_create_a_cluster(se
     urls = {name: f"http://127.0.0.1:{port}" for name, port in zip(NAMES[:2], servers.ports(2), strict=True)}
     members = ",".join(f"{name}={url}" for name, url in urls.items())
 
-    def start(name: str, state: str) -> Serving:
+    def start(name: str, state: str) -> ServerProcess:
         own = ("--name", name, "--listen-peer-urls", urls[name], "--initial-advertise-peer-urls", urls[name])
         flags = ("--initial-cluster", members, "--initial-cluster-state", state)
         return servers.start(*own, *flags, data_dir=servers.directory / name)

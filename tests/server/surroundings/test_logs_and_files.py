@@ -19,7 +19,7 @@ from tests.support import wait_for
 
 pytestmark = pytest.mark.long
 
-PATIENT = Timeouts(call_s=30, dial_s=30)
+LONG_TIMEOUTS = Timeouts(call_s=30, dial_s=30)
 
 
 def metric(port, name):
@@ -36,7 +36,7 @@ def test_a_member_with_broken_logs_serves_reports_them_and_stops(servers):
         subprocess.Popen(
             [sys.executable, "-m", "raftkv", "serve", *urls, *logs], cwd=servers.directory, stderr=writer
         ) as process,
-        Caller([f"127.0.0.1:{client}"], PATIENT) as caller,
+        Caller([f"127.0.0.1:{client}"], LONG_TIMEOUTS) as caller,
     ):
         try:
             caller.call(paths.PUT, key=b"key")
@@ -62,7 +62,7 @@ async def test_member_and_clients_make_new_connections_while_all_certificate_fil
         "--listen-client-urls", url, f"--listen-metrics-urls=http://127.0.0.1:{metrics}", *flags
     ).ready()
 
-    with Caller([url], PATIENT, tls=ClientTls(**files)) as caller, hanging(*own, *files.values()):
+    with Caller([url], LONG_TIMEOUTS, tls=ClientTls(**files)) as caller, hanging(*own, *files.values()):
         async with raftkv.aio.connect(url, timeout=30, **files) as kv:
             assert await kv.put("key", "value")
         wait_for(lambda: metric(metrics, "raftkv_silent_files") == 3)

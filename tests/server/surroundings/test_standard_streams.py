@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.server.process import READY, servers_in
+from tests.server.process import READY_LOG_LINE, servers_in
 from tests.support import WAIT_S, wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.real_starts]
@@ -30,7 +30,7 @@ def test_a_node_without_standard_streams_stops_with_exit_code_0(tmp_path, closin
 
     with subprocess.Popen(["sh", "-c", f'exec "$@" {closing}', "sh", *command]) as node:
         try:
-            wait_for(lambda: log.exists() and READY in log.read_text(), "the start", timeout_s=WAIT_S)
+            wait_for(lambda: log.exists() and READY_LOG_LINE in log.read_text(), "the start", timeout_s=WAIT_S)
         finally:
             node.terminate()
 

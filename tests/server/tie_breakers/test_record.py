@@ -24,7 +24,7 @@ from raftkv.server.tie_breakers.etcd import EtcdKey
 from raftkv.server.tie_breakers.s3 import S3Object
 from raftkv.server.tie_breakers.shared_directory import KEPT, SharedDirectory
 from tests.needs import needs
-from tests.server.process import Serving
+from tests.server.process import ServerProcess
 from tests.server.tie_breakers.s3_server import FakeS3
 from tests.support import free_port
 
@@ -46,7 +46,7 @@ def open_record(request: pytest.FixtureRequest, tmp_path: Path) -> Open:
                 request.getfixturevalue("s3")
                 return S3Object("bucket", f"ties/{name}")
             case "raftkv":
-                alone: Serving = request.getfixturevalue("alone")
+                alone: ServerProcess = request.getfixturevalue("alone")
                 return EtcdKey([alone.endpoint], f"{tmp_path}/{name}")
             case _:
                 return EtcdKey([request.getfixturevalue("etcd_endpoint")], f"{tmp_path}/{name}")
@@ -219,7 +219,7 @@ async def test_a_record_with_other_content_is_unreachable(tmp_path: Path, conten
 
 
 @pytest.mark.long
-async def test_a_damaged_login_file_makes_the_record_unreachable(alone: Serving, tmp_path: Path) -> None:
+async def test_a_damaged_login_file_makes_the_record_unreachable(alone: ServerProcess, tmp_path: Path) -> None:
     login = tmp_path / "login"
     login.write_bytes(b"root:\xff\n")
     record = Record(EtcdKey([alone.endpoint], "tie", login_file=login), cluster_id=7, record_id=1)
@@ -245,7 +245,7 @@ async def test_a_malformed_answer_makes_the_record_unreachable() -> None:
 
 
 @pytest.mark.long
-async def test_a_cluster_is_refused_as_its_own_tie_breaker(alone: Serving) -> None:
+async def test_a_cluster_is_refused_as_its_own_tie_breaker(alone: ServerProcess) -> None:
     with raftkv.connect(alone.endpoint) as kv:
         cluster_id = kv.status().cluster_id
     record = Record(EtcdKey([alone.endpoint], "tie", own_cluster_id=cluster_id), cluster_id=cluster_id, record_id=1)

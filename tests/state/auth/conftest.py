@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.server.process import Servers, servers_in
-from tests.state.auth.signing_in import Side, etcd_for_users
+from tests.state.auth.signing_in import ServerWithUsers, etcd_for_users
 
 
 @pytest.fixture
@@ -18,15 +18,15 @@ def servers(tmp_path: Path) -> Iterator[Servers]:
 
 
 @pytest.fixture
-def ours(servers: Servers) -> Iterator[Side]:
-    side = Side(servers.start().ready().endpoint)
+def ours(servers: Servers) -> Iterator[ServerWithUsers]:
+    side = ServerWithUsers(servers.start().ready().endpoint)
     yield side
     side.close()
 
 
 @pytest.fixture
-def theirs(tmp_path: Path, needs_etcd: None) -> Iterator[Side]:
+def theirs(tmp_path: Path, needs_etcd: None) -> Iterator[ServerWithUsers]:
     with etcd_for_users(tmp_path) as endpoint:
-        side = Side(endpoint)
+        side = ServerWithUsers(endpoint)
         yield side
         side.close()

@@ -19,7 +19,7 @@ from typing import Any
 from raftkv.pb import auth_pb2, rpc_pb2
 from tests.server.grpc_api import Failed
 from tests.server.process import servers_in
-from tests.state.auth.signing_in import PASSWORD, Side, etcd_for_users, plain
+from tests.state.auth.signing_in import PASSWORD, ServerWithUsers, etcd_for_users, plain
 
 BOUNDS = (b"a", b"b", b"ba", b"bb", b"c", b"ca", b"d", b"e")
 USERS = ("ann", "bob", "cyd")
@@ -116,7 +116,7 @@ def _in_order(answer: Any) -> Any:
     return answer
 
 
-def run(ours: Side, theirs: Side, *, steps: int, seed: int) -> Counter[str]:
+def run(ours: ServerWithUsers, theirs: ServerWithUsers, *, steps: int, seed: int) -> Counter[str]:
     """Run on two servers without users.
 
     Returns:
@@ -131,7 +131,7 @@ def run(ours: Side, theirs: Side, *, steps: int, seed: int) -> Counter[str]:
             side.add_role(role)
         for user in USERS:
             side.add_user(user, "one")
-        side.switch_on()
+        side.enable_auth()
         for user in USERS:
             side.sign_in(user)
     for number in range(steps):
@@ -167,7 +167,7 @@ def main() -> int:
         servers_in(Path(name)) as servers,
         etcd_for_users(Path(name, "etcd")) as etcd,
     ):
-        ours, theirs = Side(servers.start().ready().endpoint), Side(etcd)
+        ours, theirs = ServerWithUsers(servers.start().ready().endpoint), ServerWithUsers(etcd)
         seen = run(ours, theirs, steps=options.steps, seed=options.seed)
         ours.close()
         theirs.close()

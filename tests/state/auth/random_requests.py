@@ -21,7 +21,7 @@ import grpc.aio
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import auth_pb2, rpc_pb2
 from tests.server.grpc_api import KV_NAMES, Failed
-from tests.state.auth.signing_in import Side
+from tests.state.auth.signing_in import ServerWithUsers
 
 Range = tuple[bytes, bytes]
 BOUNDS = [b"a", b"b", b"ba", b"bb", b"c", b"ca", b"d"]
@@ -137,12 +137,12 @@ def run(cluster: LocalCluster, *, requests: int, per_change: int = 200, kill_eve
         kill_every: changes between two killed leaders; 0 kills none.
     """
     dice, model, found = Dice(seed), Model(), Found()
-    side = Side(next(iter(cluster.endpoints.values())))
+    side = ServerWithUsers(next(iter(cluster.endpoints.values())))
     for role in ROLES:
         side.add_role(role)
     for user in USERS:
         side.add_user(user)
-    side.switch_on()
+    side.enable_auth()
     for user in USERS:
         assert not isinstance(side.sign_in(user), Failed)
     tokens = dict(side.tokens)
@@ -165,7 +165,7 @@ def run(cluster: LocalCluster, *, requests: int, per_change: int = 200, kill_eve
 def _replace_leader(cluster: LocalCluster, token: str) -> None:
     """Kill the leader and start it again."""
     for name, endpoint in [*cluster.endpoints.items()] * 200:
-        side = Side(endpoint)
+        side = ServerWithUsers(endpoint)
         side.tokens["root"] = token
         status = side.call("etcdserverpb.Maintenance", "Status", "root")
         side.close()
@@ -201,7 +201,7 @@ def change(cluster: LocalCluster, dice: Dice, model: Model, token: str) -> None:
 def _do(cluster: LocalCluster, token: str, name: str, /, **fields: Any) -> None:
     """Repeat a change until it succeeds. Each change has the same effect if it is repeated."""
     for endpoint in [*cluster.endpoints.values()] * 20:
-        side = Side(endpoint)
+        side = ServerWithUsers(endpoint)
         side.tokens["root"] = token
         answer = side.auth(name, "root", **fields)
         side.close()

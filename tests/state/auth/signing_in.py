@@ -16,7 +16,7 @@ from tests.server.grpc_api import Api, Failed
 
 AUTH = "etcdserverpb.Auth"
 PASSWORD = "{name}s-password"
-READ, WRITE, BOTH = auth_pb2.Permission.READ, auth_pb2.Permission.WRITE, auth_pb2.Permission.READWRITE
+READ, WRITE, READ_WRITE = auth_pb2.Permission.READ, auth_pb2.Permission.WRITE, auth_pb2.Permission.READWRITE
 
 
 @contextmanager
@@ -30,7 +30,7 @@ def etcd_for_users(directory: Path) -> Iterator[str]:
         yield endpoint
 
 
-class Side:
+class ServerWithUsers:
     """One server, with the tokens of its users."""
 
     def __init__(self, endpoint: str) -> None:
@@ -70,11 +70,11 @@ class Side:
         done += [self.grant(name, *one, by=by) for one in grants]
         assert not any(isinstance(one, Failed) for one in done), done
 
-    def grant(self, role: str, key: bytes, range_end: bytes = b"", kind: int = BOTH, *, by: str = "") -> Any:
+    def grant(self, role: str, key: bytes, range_end: bytes = b"", kind: int = READ_WRITE, *, by: str = "") -> Any:
         perm = auth_pb2.Permission(key=key, range_end=range_end, permType=kind)  # type: ignore[arg-type]
         return self.auth("RoleGrantPermission", by, name=role, perm=perm)
 
-    def switch_on(self) -> None:
+    def enable_auth(self) -> None:
         """Enable authentication, with `root` signed in afterwards."""
         self.add_user("root", "root")
         done = self.auth("AuthEnable")

@@ -9,7 +9,7 @@ from raftkv.pb import auth_pb2, store_pb2
 from raftkv.state.auth.changes import changed
 from raftkv.state.auth.users import UserTable
 
-READ, WRITE, BOTH = auth_pb2.Permission.READ, auth_pb2.Permission.WRITE, auth_pb2.Permission.READWRITE
+READ, WRITE, READ_WRITE = auth_pb2.Permission.READ, auth_pb2.Permission.WRITE, auth_pb2.Permission.READWRITE
 
 
 def change(kind: str, **fields: Any) -> store_pb2.AuthChange:
@@ -24,7 +24,7 @@ def change(kind: str, **fields: Any) -> store_pb2.AuthChange:
     return found
 
 
-def grant(role: str, key: bytes, range_end: bytes = b"", kind: int = BOTH) -> store_pb2.AuthChange:
+def grant(role: str, key: bytes, range_end: bytes = b"", kind: int = READ_WRITE) -> store_pb2.AuthChange:
     return change(
         "role_grant_permission",
         name=role,
@@ -32,11 +32,11 @@ def grant(role: str, key: bytes, range_end: bytes = b"", kind: int = BOTH) -> st
     )
 
 
-def switching_on() -> list[store_pb2.AuthChange]:
+def changes_enabling_auth() -> list[store_pb2.AuthChange]:
     return [change("user_add", name="root"), change("user_grant_role", user="root", role="root"), change("enable")]
 
 
-def user_with(name: str, *grants: tuple[bytes, bytes, int]) -> list[store_pb2.AuthChange]:
+def changes_adding_user(name: str, *grants: tuple[bytes, bytes, int]) -> list[store_pb2.AuthChange]:
     """A user, and a role of the same name with some permissions."""
     return [
         change("user_add", name=name),
@@ -46,7 +46,7 @@ def user_with(name: str, *grants: tuple[bytes, bytes, int]) -> list[store_pb2.Au
     ]
 
 
-def table_of(changes: Iterable[store_pb2.AuthChange], table: UserTable | None = None) -> UserTable:
+def user_table_after(changes: Iterable[store_pb2.AuthChange], table: UserTable | None = None) -> UserTable:
     table = table or UserTable()
     for one in changes:
         table = changed(table, one)

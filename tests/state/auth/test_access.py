@@ -19,7 +19,7 @@ from raftkv.server.auth.access import ACCESS, PREDEFINED_ROLES, Access
 from raftkv.server.services.health import METHODS as HEALTH_METHODS
 from tests.server.grpc_api import Failed
 from tests.server.process import servers_in
-from tests.state.auth.signing_in import BOTH, Side
+from tests.state.auth.signing_in import READ_WRITE, ServerWithUsers
 
 ALL = {method.path: method for service in methods().values() for method in service.values()}
 KEY, LEASE, WAIT_S = b"bob/7", 7, 10.0
@@ -64,18 +64,18 @@ def test_every_rpc_has_an_access_rule() -> None:
 
 
 @pytest.fixture(scope="module")
-def side(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Side]:
+def side(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerWithUsers]:
     """A node that serves everything, with users without permissions, with other ones, and with all of them."""
     with servers_in(tmp_path_factory.mktemp("access")) as servers:
-        side = Side(servers.start("--enable-drills").ready().endpoint)
+        side = ServerWithUsers(servers.start("--enable-drills").ready().endpoint)
         for name in ("bob", "eve"):
-            side.add_role(name, (f"{name}/".encode(), f"{name}0".encode(), BOTH))
+            side.add_role(name, (f"{name}/".encode(), f"{name}0".encode(), READ_WRITE))
             side.add_user(name, name)
         side.add_user("nothing")
         for role in PREDEFINED_ROLES.values():
             side.add_role(role)
             side.add_user(role, role)
-        side.switch_on()
+        side.enable_auth()
         side.sign_in("eve")
         side.tokens["of before"] = side.tokens.pop("eve")
         side.auth("AuthDisable", "root")
@@ -85,14 +85,14 @@ def side(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Side]:
         side.close()
 
 
-def enable(side: Side) -> None:
+def enable(side: ServerWithUsers) -> None:
     """Enable authentication, and log in all users."""
     assert not isinstance(side.auth("AuthEnable"), Failed)
     for name in ("root", "bob", "eve", "nothing", *PREDEFINED_ROLES.values()):
         assert not isinstance(side.sign_in(name), Failed)
 
 
-def refusal(side: Side, path: str, by: str) -> str:
+def refusal(side: ServerWithUsers, path: str, by: str) -> str:
     """The text with which a user is refused; empty if the call was allowed, whatever its result."""
     service, name = path.rsplit("/", 2)[-2:]
     request = REQUESTS.get(f"{service.rpartition('.')[2]}/{name}", ALL[path].request_type())
@@ -117,7 +117,7 @@ def _is_refusal(text: str) -> bool:
     return text in (USER_NAME_EMPTY, UNKNOWN_LOGIN, PERMISSION_DENIED)
 
 
-def _refusal_in_batch(side: Side, by: str) -> str:
+def _refusal_in_batch(side: ServerWithUsers, by: str) -> str:
     """The text for a batch with every kind of operation. All of them or none must be refused."""
     commands = [
         store_pb2.Command(put=rpc_pb2.PutRequest(key=KEY)),
@@ -145,7 +145,7 @@ DISABLE = "/etcdserverpb.Auth/AuthDisable"
 
 @pytest.mark.long
 @pytest.mark.parametrize(("access", "role"), PREDEFINED_ROLES.items(), ids=PREDEFINED_ROLES.values())
-def test_a_predefined_role_allows_only_its_own_methods(side: Side, access: Access, role: str) -> None:
+def test_a_predefined_role_allows_only_its_own_methods(side: ServerWithUsers, access: Access, role: str) -> None:
     restricted = [path for path in SERVED if ACCESS[path] in (Access.ROOT, *PREDEFINED_ROLES)]
 
     allowed = {path for path in restricted if not refusal(side, path, role)}
@@ -155,7 +155,7 @@ def test_a_predefined_role_allows_only_its_own_methods(side: Side, access: Acces
 
 @pytest.mark.long
 @pytest.mark.parametrize("path", SERVED)
-def test_every_rpc_checks_the_permissions_of_its_caller(side: Side, path: str) -> None:
+def test_every_rpc_checks_the_permissions_of_its_caller(side: ServerWithUsers, path: str) -> None:
     access = ACCESS[path]
     side.call("etcdserverpb.Lease", "LeaseGrant", "root", ID=LEASE, TTL=600)  # It may exist.
     assert not isinstance(side.call("etcdserverpb.KV", "Put", "root", key=KEY, value=b"secret", lease=LEASE), Failed)
@@ -178,7 +178,7 @@ def test_every_rpc_checks_the_permissions_of_its_caller(side: Side, path: str) -
 
 
 @pytest.mark.long
-def test_methods_for_members_are_not_served_to_clients(side: Side) -> None:
+def test_methods_for_members_are_not_served_to_clients(side: ServerWithUsers) -> None:
     for path in (path for path, access in ACCESS.items() if access is Access.MEMBERS):
         with pytest.raises(grpc.RpcError, match="unknown service"):
             side.api.channel.unary_unary(path)(b"", timeout=WAIT_S)

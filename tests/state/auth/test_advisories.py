@@ -31,8 +31,8 @@ import pytest
 from raftkv.pb import rpc_pb2
 from tests.server.gateway.http import Http
 from tests.server.grpc_api import Failed
-from tests.server.process import Serving, servers_in
-from tests.state.auth.signing_in import BOTH, WRITE, Side, put_op
+from tests.server.process import ServerProcess, servers_in
+from tests.state.auth.signing_in import READ_WRITE, WRITE, ServerWithUsers, put_op
 
 pytestmark = pytest.mark.long
 
@@ -42,18 +42,18 @@ DENIED = Failed("PERMISSION_DENIED", "etcdserver: permission denied")
 
 
 @pytest.fixture(scope="module")
-def serving(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Serving]:
+def serving(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     with servers_in(tmp_path_factory.mktemp("advisories")) as servers:
         yield servers.start("--log-level", "debug").ready()
 
 
 @pytest.fixture(scope="module")
-def side(serving: Serving) -> Iterator[Side]:
+def side(serving: ServerProcess) -> Iterator[ServerWithUsers]:
     """bob has all permissions for `bob/`, and may write `blind`. A lease has one key of his and one of another user."""
-    side = Side(serving.endpoint)
-    side.add_role("bob", (b"bob/", b"bob0", BOTH), (b"blind", b"", WRITE))
+    side = ServerWithUsers(serving.endpoint)
+    side.add_role("bob", (b"bob/", b"bob0", READ_WRITE), (b"blind", b"", WRITE))
     side.add_user("bob", "bob")
-    side.switch_on()
+    side.enable_auth()
     side.sign_in("bob")
     side.call("etcdserverpb.Lease", "LeaseGrant", "root", ID=LEASE, TTL=600)
     for key in (b"bob/1", b"eve/1"):
@@ -62,18 +62,18 @@ def side(serving: Serving) -> Iterator[Side]:
     side.close()
 
 
-def by_bob(side: Side, request: rpc_pb2.TxnRequest) -> object:
+def by_bob(side: ServerWithUsers, request: rpc_pb2.TxnRequest) -> object:
     return side.api.kv(request, metadata=side.shown("bob"))
 
 
-def test_previous_values_and_leases_of_puts_in_a_txn_need_permission(side: Side) -> None:
+def test_previous_values_and_leases_of_puts_in_a_txn_need_permission(side: ServerWithUsers) -> None:
     """CVE-2026-44283, GHSA-x35m-3gp4-4fh5."""
     for operation in (put_op(b"blind", prev_kv=True), put_op(b"bob/1", lease=LEASE)):
         assert by_bob(side, rpc_pb2.TxnRequest(success=[operation])) == DENIED
     assert not isinstance(by_bob(side, rpc_pb2.TxnRequest(success=[put_op(b"blind")])), Failed)
 
 
-def test_nested_txns_need_permission_for_every_operation(side: Side) -> None:
+def test_nested_txns_need_permission_for_every_operation(side: ServerWithUsers) -> None:
     """CVE-2026-33343, GHSA-rfx7-8w68-q57q."""
     for operation in (put_op(b"eve/1"), rpc_pb2.RequestOp(request_range=rpc_pb2.RangeRequest(key=b"eve/1"))):
         for branch in ("success", "failure"):
@@ -83,14 +83,16 @@ def test_nested_txns_need_permission_for_every_operation(side: Side) -> None:
             assert by_bob(side, txn) == DENIED
 
 
-def test_keys_of_a_lease_are_hidden_without_permission_to_read_them(side: Side) -> None:
+def test_keys_of_a_lease_are_hidden_without_permission_to_read_them(side: ServerWithUsers) -> None:
     """CVE-2023-32082, GHSA-3p4g-rcw5-8298."""
     asked = ("etcdserverpb.Lease", "LeaseTimeToLive", "bob")
     assert side.call(*asked, ID=LEASE, keys=True) == DENIED
     assert not side.call(*asked, ID=LEASE).keys
 
 
-def test_passwords_and_tokens_never_appear_in_logs_state_or_metrics(side: Side, serving: Serving) -> None:
+def test_passwords_and_tokens_never_appear_in_logs_state_or_metrics(
+    side: ServerWithUsers, serving: ServerProcess
+) -> None:
     """CVE-2021-28235, GHSA-gmph-wf7j-9gcm and GHSA-528j-9r78-wffx; for tokens in logs, etcd#20943."""
     assert not isinstance(side.auth("UserAdd", "root", name="marked", password=MARKER), Failed)
     assert not isinstance(side.auth("UserChangePassword", "root", name="marked", password=MARKER + "2"), Failed)
@@ -109,7 +111,7 @@ def test_passwords_and_tokens_never_appear_in_logs_state_or_metrics(side: Side, 
         assert not any(secret in text for secret in secrets), place
 
 
-def test_other_users_of_the_host_cannot_read_the_data_directory(serving: Serving) -> None:
+def test_other_users_of_the_host_cannot_read_the_data_directory(serving: ServerProcess) -> None:
     """CVE-2020-15113, GHSA-chh6-ppwq-jh92."""
     assert _others(serving.data_dir) == 0
 

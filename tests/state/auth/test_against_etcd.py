@@ -11,7 +11,7 @@ import pytest
 
 from raftkv.pb import auth_pb2, rpc_pb2
 from tests.state.auth import random_beside_etcd
-from tests.state.auth.signing_in import BOTH, READ, WRITE, Side, plain
+from tests.state.auth.signing_in import READ, READ_WRITE, WRITE, ServerWithUsers, plain
 
 Call = tuple[str, dict[str, Any]]
 
@@ -40,7 +40,7 @@ BEFORE: tuple[Call, ...] = (
     ("RoleGrantPermission", {"name": "none", "perm": PERMISSION(key=b"k")}),
     ("RoleGrantPermission", {"name": "r", "perm": PERMISSION(key=b"k", permType=READ)}),
     ("RoleGrantPermission", {"name": "r", "perm": PERMISSION(key=b"k", permType=WRITE)}),
-    ("RoleGrantPermission", {"name": "r", "perm": PERMISSION(key=b"b/", range_end=b"b0", permType=BOTH)}),
+    ("RoleGrantPermission", {"name": "r", "perm": PERMISSION(key=b"b/", range_end=b"b0", permType=READ_WRITE)}),
     ("RoleGrantPermission", {"name": "r", "perm": PERMISSION(key=b"x", range_end=b"\0", permType=READ)}),
     ("RoleGet", {"role": "r"}),
     ("RoleRevokePermission", {"role": "r", "key": b"b/"}),
@@ -83,7 +83,7 @@ WHILE_ON: tuple[Call, ...] = (
 
 
 @pytest.mark.long
-def test_auth_requests_get_etcds_answers(ours: Side, theirs: Side) -> None:
+def test_auth_requests_get_etcds_answers(ours: ServerWithUsers, theirs: ServerWithUsers) -> None:
     def alike(name: str, fields: dict[str, Any], by: str = "") -> None:
         answers = [plain(side.auth(name, by, **fields)) for side in (theirs, ours)]
         assert answers[0] == answers[1], (name, fields, by)
@@ -143,11 +143,11 @@ KV = (
 
 
 @pytest.mark.long
-def test_key_permissions_are_enforced_as_in_etcd(ours: Side, theirs: Side) -> None:
+def test_key_permissions_are_enforced_as_in_etcd(ours: ServerWithUsers, theirs: ServerWithUsers) -> None:
     for side in (ours, theirs):
         grants = (
-            (b"mine", b"", BOTH),
-            (b"b/", b"b0", BOTH),
+            (b"mine", b"", READ_WRITE),
+            (b"b/", b"b0", READ_WRITE),
             (b"read", b"", READ),
             (b"write", b"", WRITE),
             (b"v", b"x", READ),
@@ -157,7 +157,7 @@ def test_key_permissions_are_enforced_as_in_etcd(ours: Side, theirs: Side) -> No
         side.add_role("r", *grants)
         side.add_user("bob", "r")
         side.add_user("nothing")
-        side.switch_on()
+        side.enable_auth()
         side.sign_in("bob")
         side.sign_in("nothing")
         side.tokens["unknown"] = "abcdefghijklmnop.12"
@@ -169,7 +169,7 @@ def test_key_permissions_are_enforced_as_in_etcd(ours: Side, theirs: Side) -> No
 
 
 @pytest.mark.long
-def test_random_users_roles_and_requests_get_etcds_answers(ours: Side, theirs: Side) -> None:
+def test_random_users_roles_and_requests_get_etcds_answers(ours: ServerWithUsers, theirs: ServerWithUsers) -> None:
     seen = random_beside_etcd.run(ours, theirs, steps=1_500, seed=1)
 
     assert seen["RangeRequest done"] > 50 < seen["RangeRequest refused"]

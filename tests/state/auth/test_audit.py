@@ -26,7 +26,7 @@ from raftkv.server.services.batches import StoreService
 from raftkv.state.auth import ANONYMOUS, Caller
 from tests.server.process import Servers
 from tests.server.watching import watching
-from tests.state.auth.signing_in import BOTH, Side, put_op
+from tests.state.auth.signing_in import READ_WRITE, ServerWithUsers, put_op
 from tests.support import wait_for
 
 SECRET = "Zw1eback"
@@ -36,12 +36,12 @@ def lines_of(path: Path) -> list[dict[str, Any]]:
     return [json.loads(line) for line in path.read_text().splitlines()]
 
 
-def with_bob(servers: Servers, path: Path) -> Side:
+def with_bob(servers: Servers, path: Path) -> ServerWithUsers:
     """A node with authentication and this audit log; bob has permissions for his own keys."""
-    side = Side(servers.start("--audit-log", str(path)).ready().endpoint)
-    side.add_role("bob", (b"bob/", b"bob0", BOTH))
+    side = ServerWithUsers(servers.start("--audit-log", str(path)).ready().endpoint)
+    side.add_role("bob", (b"bob/", b"bob0", READ_WRITE))
     side.add_user("bob", "bob")
-    side.switch_on()
+    side.enable_auth()
     return side
 
 

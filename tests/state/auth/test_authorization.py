@@ -14,7 +14,14 @@ from raftkv.state.auth import ANONYMOUS, THE_NODE, Caller
 from raftkv.state.auth.authorization import AUTHORIZERS, check_command
 from raftkv.state.auth.key_set import KeySet
 from raftkv.state.auth.users import UserTable
-from tests.state.auth.support import BOTH, READ, WRITE, switching_on, table_of, user_with
+from tests.state.auth.support import (
+    READ,
+    READ_WRITE,
+    WRITE,
+    changes_adding_user,
+    changes_enabling_auth,
+    user_table_after,
+)
 
 Command = store_pb2.Command
 LEASED = {7: (b"mine", b"theirs"), 8: (b"mine",)}
@@ -26,8 +33,10 @@ def lease_is_in(lease: int, keys: KeySet) -> bool:
 
 @pytest.fixture(scope="module")
 def table() -> UserTable:
-    user = user_with("u", (b"mine", b"", BOTH), (b"read", b"", READ), (b"write", b"", WRITE), (b"p/", b"p0", BOTH))
-    return table_of([*switching_on(), *user])
+    user = changes_adding_user(
+        "u", (b"mine", b"", READ_WRITE), (b"read", b"", READ), (b"write", b"", WRITE), (b"p/", b"p0", READ_WRITE)
+    )
+    return user_table_after([*changes_enabling_auth(), *user])
 
 
 def may(table: UserTable, command: store_pb2.Command) -> bool:
@@ -142,6 +151,6 @@ def test_a_lock_needs_the_permissions_for_its_queue_and_its_lease(table: UserTab
 )
 def test_a_claim_needs_the_permissions_for_all_keys_that_it_might_read_or_change(fields, is_allowed):
     writes = [(name + b"/", name + b"0", WRITE) for name in (b"q/jobs", b"q/taken", b"write")]
-    table = table_of([*switching_on(), *user_with("u", (b"q/", b"q0", READ), *writes)])
+    table = user_table_after([*changes_enabling_auth(), *changes_adding_user("u", (b"q/", b"q0", READ), *writes)])
 
     assert may(table, Command(claim={"prefix": b"q/", "lease": 9, **fields})) is is_allowed

@@ -18,12 +18,12 @@ from tests.certificate_files import Authority
 from tests.server.gateway.http import b64
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import Servers
-from tests.state.auth.signing_in import BOTH, Side
+from tests.state.auth.signing_in import READ_WRITE, ServerWithUsers
 
 
-def with_certificate(ca: Authority, endpoint: str, name: str) -> Side:
+def with_certificate(ca: Authority, endpoint: str, name: str) -> ServerWithUsers:
     certificate, key = (path.read_bytes() for path in ca.issue(name))
-    side = Side(endpoint)
+    side = ServerWithUsers(endpoint)
     side.api = Api(endpoint, grpc.ssl_channel_credentials(ca.file.read_bytes(), key, certificate))
     return side
 
@@ -40,7 +40,7 @@ def test_the_common_name_of_a_certificate_is_the_user_but_not_for_json(servers: 
     files = ("--cert-file", str(pair[0]), "--key-file", str(pair[1]), "--trusted-ca-file", str(ca.file))
     servers.start("--listen-client-urls", url, *files, "--client-cert-auth").ready()
     root, bob, eve = (with_certificate(ca, f"127.0.0.1:{port}", name) for name in ("root", "bob", "eve"))
-    root.add_role("bob", (b"bob/", b"bob0", BOTH))
+    root.add_role("bob", (b"bob/", b"bob0", READ_WRITE))
     for name, role in (("root", "root"), ("bob", "bob")):
         root.auth("UserAdd", name=name, options=auth_pb2.UserAddOptions(no_password=True))
         root.auth("UserGrantRole", user=name, role=role)

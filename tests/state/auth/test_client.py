@@ -18,26 +18,26 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.system.process import wait_until
 from tests.needs import needs
 from tests.server.grpc_api import Failed
-from tests.state.auth.signing_in import BOTH, PASSWORD, Side
+from tests.state.auth.signing_in import PASSWORD, READ_WRITE, ServerWithUsers
 from tests.support import WAIT_S
 
 BOB = {"user": "bob", "password": PASSWORD.format(name="bob")}
 
 
-def with_bob(side: Side) -> Side:
-    side.add_role("bob", (b"bob/", b"bob0", BOTH))
+def with_bob(side: ServerWithUsers) -> ServerWithUsers:
+    side.add_role("bob", (b"bob/", b"bob0", READ_WRITE))
     side.add_user("bob", "bob")
-    side.switch_on()
+    side.enable_auth()
     return side
 
 
 @pytest.fixture(params=["ours", pytest.param("theirs", marks=needs("etcd"))])
-def side(request: pytest.FixtureRequest) -> Side:
+def side(request: pytest.FixtureRequest) -> ServerWithUsers:
     return with_bob(request.getfixturevalue(request.param))
 
 
 @pytest.mark.long
-def test_a_client_has_the_permissions_of_its_user(side: Side) -> None:
+def test_a_client_has_the_permissions_of_its_user(side: ServerWithUsers) -> None:
     with raftkv.connect(side.api.endpoint, **BOB, timeout=WAIT_S) as kv:
         with kv.watch(prefix="bob/") as watch:
             kv.put("bob/1", "v")
@@ -51,7 +51,7 @@ def test_a_client_has_the_permissions_of_its_user(side: Side) -> None:
 
 
 @pytest.mark.long
-async def test_watches_and_get_many_work_with_limited_permissions(side: Side) -> None:
+async def test_watches_and_get_many_work_with_limited_permissions(side: ServerWithUsers) -> None:
     def in_threads() -> None:
         with raftkv.connect(side.api.endpoint, **BOB, timeout=WAIT_S) as kv:
             watch = kv.watch("bob/1")
@@ -70,7 +70,7 @@ async def test_watches_and_get_many_work_with_limited_permissions(side: Side) ->
 
 
 @pytest.mark.long
-def test_a_client_signs_in_again_when_its_token_is_invalid(side: Side) -> None:
+def test_a_client_signs_in_again_when_its_token_is_invalid(side: ServerWithUsers) -> None:
     with raftkv.connect(side.api.endpoint, **BOB, timeout=WAIT_S) as kv, kv.watch(prefix="bob/") as watch:
         kv.put("bob/1", "before")
         watch.next(timeout=20)
@@ -86,7 +86,7 @@ def test_a_client_signs_in_again_when_its_token_is_invalid(side: Side) -> None:
 
 
 @pytest.mark.long
-def test_a_wrong_password_is_an_immediate_error(side: Side) -> None:
+def test_a_wrong_password_is_an_immediate_error(side: ServerWithUsers) -> None:
     with (
         raftkv.connect(side.api.endpoint, user="bob", password="wrong", timeout=60) as kv,
         pytest.raises(raftkv.RequestError, match="authentication failed") as refused,
@@ -97,7 +97,7 @@ def test_a_wrong_password_is_an_immediate_error(side: Side) -> None:
 
 @pytest.mark.long
 def test_a_login_is_read_from_the_environment_and_passed_to_child_processes(
-    ours: Side, monkeypatch: pytest.MonkeyPatch
+    ours: ServerWithUsers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with_bob(ours)
     monkeypatch.setenv("RAFTKV_ENDPOINTS", ours.api.endpoint)
@@ -120,7 +120,7 @@ def cluster() -> Iterator[LocalCluster]:
 def test_clients_stay_signed_in_through_a_failover(cluster: LocalCluster) -> None:
     leader = cluster.wait_for_leader()
     others = [name for name in cluster.endpoints if name != leader]
-    side = with_bob(Side(cluster.endpoints[others[0]]))
+    side = with_bob(ServerWithUsers(cluster.endpoints[others[0]]))
     endpoints = ",".join(cluster.endpoints[name] for name in (leader, *others))
     with raftkv.connect(endpoints, **BOB, timeout=WAIT_S) as kv:
         before = kv.put("bob/1", "v").revision
@@ -130,5 +130,5 @@ def test_clients_stay_signed_in_through_a_failover(cluster: LocalCluster) -> Non
             before + 1 + number for number in range(20)
         ]
     cluster.start([leader])
-    assert wait_until(lambda: not isinstance(Side(cluster.endpoints[leader]).sign_in("bob"), Failed), 30)
+    assert wait_until(lambda: not isinstance(ServerWithUsers(cluster.endpoints[leader]).sign_in("bob"), Failed), 30)
     side.close()

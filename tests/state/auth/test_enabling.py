@@ -24,8 +24,8 @@ from tests.certificate_files import Authority
 from tests.server.grpc_api import Failed
 from tests.server.process import Servers
 from tests.server.watching import watching
-from tests.state.auth.signing_in import BOTH, Side
-from tests.state.auth.support import change, switching_on, table_of
+from tests.state.auth.signing_in import READ_WRITE, ServerWithUsers
+from tests.state.auth.support import change, changes_enabling_auth, user_table_after
 from tests.state.auth.test_certificates import with_certificate
 
 
@@ -52,7 +52,7 @@ def call_by(name: str) -> Any:
 
 
 async def test_a_node_that_lags_behind_knows_a_new_login_after_asking_a_quorum() -> None:
-    node = Lagging(table_of(switching_on()))
+    node = Lagging(user_table_after(changes_enabling_auth()))
     authenticator = Authenticator(node, users=lambda: node.users, tokens=Tokens)  # type: ignore[arg-type]
     root = Caller("root", node.missing.revision)
     call = call_with(authenticator.issue_local_token(root))
@@ -61,12 +61,12 @@ async def test_a_node_that_lags_behind_knows_a_new_login_after_asking_a_quorum()
     assert await authenticator.authenticate(call, Access.BY_KEYS, timeout_s=1.0) == root
 
 
-@pytest.mark.parametrize("applied", [[], switching_on()], ids=["authentication is off", "an earlier login"])
+@pytest.mark.parametrize("applied", [[], changes_enabling_auth()], ids=["authentication is off", "an earlier login"])
 def test_a_certificate_is_a_login_at_a_node_that_lags_behind(applied: list[Any]) -> None:
     """Nothing in the call tells the node that it lags behind, so the node does not ask a quorum."""
-    missing = table_of([*switching_on(), change("disable"), change("enable")])
+    missing = user_table_after([*changes_enabling_auth(), change("disable"), change("enable")])
     authenticator = Authenticator(
-        Lagging(missing), users=lambda: table_of(applied), tokens=Tokens, takes_certificates=True
+        Lagging(missing), users=lambda: user_table_after(applied), tokens=Tokens, takes_certificates=True
     )  # type: ignore[arg-type]
 
     caller = authenticator.find(call_by("root"), Access.BY_KEYS)
@@ -97,7 +97,7 @@ async def test_without_a_quorum_a_new_token_is_not_taken_for_no_login_while_auth
 
 
 @pytest.fixture
-def certified(servers: Servers, tmp_path: Path) -> Iterator[Callable[[str], Side]]:
+def certified(servers: Servers, tmp_path: Path) -> Iterator[Callable[[str], ServerWithUsers]]:
     """A node without authentication, and a function that connects a user with a certificate."""
     ca = Authority(tmp_path / "ca")
     pair = ca.issue("node", hosts=["127.0.0.1"])
@@ -106,7 +106,7 @@ def certified(servers: Servers, tmp_path: Path) -> Iterator[Callable[[str], Side
     servers.start("--listen-client-urls", f"https://127.0.0.1:{port}", *files, "--client-cert-auth").ready()
     with ExitStack() as stack:
 
-        def connect(name: str) -> Side:
+        def connect(name: str) -> ServerWithUsers:
             side = with_certificate(ca, f"127.0.0.1:{port}", name)
             stack.callback(side.close)
             return side
@@ -114,7 +114,7 @@ def certified(servers: Servers, tmp_path: Path) -> Iterator[Callable[[str], Side
         yield connect
 
 
-def add_user(root: Side, name: str) -> None:
+def add_user(root: ServerWithUsers, name: str) -> None:
     """Add a user with a role of the same name."""
     assert not isinstance(root.auth("UserAdd", name=name, options=auth_pb2.UserAddOptions(no_password=True)), Failed)
     assert not isinstance(root.auth("UserGrantRole", user=name, role=name), Failed)
@@ -122,10 +122,10 @@ def add_user(root: Side, name: str) -> None:
 
 @pytest.mark.long
 def test_a_watch_with_a_certificate_continues_when_authentication_is_enabled(
-    certified: Callable[[str], Side],
+    certified: Callable[[str], ServerWithUsers],
 ) -> None:
     root, bob = certified("root"), certified("bob")
-    root.add_role("bob", (b"bob/", b"bob0", BOTH))
+    root.add_role("bob", (b"bob/", b"bob0", READ_WRITE))
     add_user(root, "root")
     add_user(root, "bob")
 
@@ -140,9 +140,11 @@ def test_a_watch_with_a_certificate_continues_when_authentication_is_enabled(
 
 
 @pytest.mark.long
-def test_a_watch_stream_from_before_its_user_was_added_accepts_watches(certified: Callable[[str], Side]) -> None:
+def test_a_watch_stream_from_before_its_user_was_added_accepts_watches(
+    certified: Callable[[str], ServerWithUsers],
+) -> None:
     root, bob = certified("root"), certified("bob")
-    root.add_role("bob", (b"bob/", b"bob0", BOTH))
+    root.add_role("bob", (b"bob/", b"bob0", READ_WRITE))
     add_user(root, "root")
     assert not isinstance(root.auth("AuthEnable"), Failed)
 

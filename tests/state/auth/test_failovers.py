@@ -12,7 +12,7 @@ import pytest
 
 from raftkv.lab.cluster import LocalCluster
 from tests.server.grpc_api import Failed
-from tests.state.auth.signing_in import Side
+from tests.state.auth.signing_in import ServerWithUsers
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -24,9 +24,9 @@ TTL_S = 5
 def test_a_token_in_use_survives_failovers_restarts_and_its_ttl() -> None:
     with LocalCluster.temporary(nodes=3, proxy=False, flags=["--auth-token-ttl", str(TTL_S)]) as cluster:
         cluster.up()
-        sides = {name: Side(endpoint) for name, endpoint in cluster.endpoints.items()}
+        sides = {name: ServerWithUsers(endpoint) for name, endpoint in cluster.endpoints.items()}
         leader = cluster.wait_for_leader()
-        sides[leader].switch_on()
+        sides[leader].enable_auth()
         token = sides[leader].tokens["root"]
         for side in sides.values():
             side.tokens["root"] = token

@@ -23,8 +23,8 @@ from raftkv.server.auth.jwt import METHODS, JsonWebTokens, tokens_of
 from raftkv.state.auth import Caller
 from tests.server.grpc_api import Failed
 from tests.server.process import Servers
-from tests.state.auth.signing_in import Side
-from tests.state.auth.support import change, switching_on, table_of
+from tests.state.auth.signing_in import ServerWithUsers
+from tests.state.auth.support import change, changes_enabling_auth, user_table_after
 
 FAR = 9_999_999_999
 CURVES = {"ES256": ec.SECP256R1(), "ES384": ec.SECP384R1(), "ES512": ec.SECP521R1()}
@@ -158,8 +158,8 @@ def test_a_jwt_of_another_issuer_is_accepted(claims: dict[str, Any], tmp_path: P
 
 
 def test_a_token_from_before_a_restore_ends_with_the_next_password(tmp_path: Path) -> None:
-    restored = table_of([change("user_add", name="bob", hashedPassword="first"), *switching_on()])
-    changed = table_of([change("user_change_password", name="bob", hashedPassword="second")], restored)
+    restored = user_table_after([change("user_add", name="bob", hashedPassword="first"), *changes_enabling_auth()])
+    changed = user_table_after([change("user_change_password", name="bob", hashedPassword="second")], restored)
     tokens = with_secret(tmp_path, b"secret")
     claims = tokens.read(tokens.sign("bob", restored.revision + 100, "first"))
 
@@ -233,8 +233,8 @@ def test_the_flag_takes_every_duration_of_go_and_refuses_unknown_options(tmp_pat
 def test_a_jwt_is_invalid_after_its_user_changed(servers: Servers, tmp_path: Path) -> None:
     private, public = key_files(tmp_path, "ES256")
     flag = f"jwt,sign-method=ES256,pub-key={public},priv-key={private},ttl=5m"
-    side = Side(servers.start("--auth-token", flag).ready().endpoint)
-    side.switch_on()
+    side = ServerWithUsers(servers.start("--auth-token", flag).ready().endpoint)
+    side.enable_auth()
     side.add_user("bob", "root", by="root")
     side.sign_in("bob")
     assert side.tokens["bob"].count(".") == 2

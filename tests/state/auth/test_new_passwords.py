@@ -22,7 +22,7 @@ def working_passwords(side):
 
 
 def test_a_change_without_a_usable_password_is_refused(ours):
-    ours.switch_on()
+    ours.enable_auth()
     costly = HASH.replace(b"$04$", b"$31$")
 
     for hashed in ("", "not base64", "ä", b64encode(b"no hash").decode(), b64encode(costly).decode()):
@@ -35,7 +35,7 @@ def test_a_change_without_a_usable_password_is_refused(ours):
 @pytest.mark.parametrize("server", ["ours", "theirs"])
 def test_a_change_uses_the_given_hash_unless_it_has_a_password(request, server):
     side = request.getfixturevalue(server)
-    side.switch_on()
+    side.enable_auth()
 
     side.auth("UserChangePassword", "root", name="root", hashedPassword=b64encode(HASH).decode())
     assert working_passwords(side) == {"new"}

@@ -16,15 +16,15 @@ from raftkv.errors import UNKNOWN_LOGIN
 from tests.server.grpc_api import Failed
 from tests.server.leasing import keeping_alive
 from tests.server.process import Servers
-from tests.state.auth.signing_in import PASSWORD, Side
+from tests.state.auth.signing_in import PASSWORD, ServerWithUsers
 from tests.support import WAIT_S
 
 pytestmark = pytest.mark.long
 
 
 def test_renewals_count_as_uses_of_a_simple_token(servers: Servers) -> None:
-    with closing(Side(servers.start("--auth-token-ttl", "3").ready().endpoint)) as side:
-        side.switch_on()
+    with closing(ServerWithUsers(servers.start("--auth-token-ttl", "3").ready().endpoint)) as side:
+        side.enable_auth()
         lease = side.call("etcdserverpb.Lease", "LeaseGrant", "root", TTL=600).ID
 
         with keeping_alive(side.api, side.shown("root")) as stream:
@@ -36,10 +36,12 @@ def test_renewals_count_as_uses_of_a_simple_token(servers: Servers) -> None:
         assert not isinstance(side.api.put(b"k", b"v", metadata=side.shown("root")), Failed)
 
 
-def with_signed_tokens(servers: Servers, directory: Path) -> Side:
+def with_signed_tokens(servers: Servers, directory: Path) -> ServerWithUsers:
     (secret := directory / "secret").write_bytes(b"s" * 32)
-    side = Side(servers.start("--auth-token", f"jwt,sign-method=HS256,priv-key={secret},ttl=3s").ready().endpoint)
-    side.switch_on()
+    side = ServerWithUsers(
+        servers.start("--auth-token", f"jwt,sign-method=HS256,priv-key={secret},ttl=3s").ready().endpoint
+    )
+    side.enable_auth()
     return side
 
 

@@ -13,7 +13,7 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
 from tests.server.grpc_api import Failed
 from tests.server.watching import watching
-from tests.state.auth.signing_in import BOTH, READ, Side
+from tests.state.auth.signing_in import READ, READ_WRITE, ServerWithUsers
 
 pytestmark = pytest.mark.long
 
@@ -26,15 +26,15 @@ def watch(key: bytes, range_end: bytes = b"") -> rpc_pb2.WatchRequest:
 
 
 @pytest.fixture(scope="module")
-def sides() -> Iterator[list[Side]]:
+def sides() -> Iterator[list[ServerWithUsers]]:
     """Three nodes. bob may read keys that begin with `a`, and read and write `b`."""
     with LocalCluster.temporary(nodes=3, proxy=False) as cluster:
         cluster.up()
-        sides = [Side(endpoint) for endpoint in cluster.endpoints.values()]
+        sides = [ServerWithUsers(endpoint) for endpoint in cluster.endpoints.values()]
         sides[0].add_role("a", (b"a", b"b", READ))
-        sides[0].add_role("b", (b"b", b"", BOTH))
+        sides[0].add_role("b", (b"b", b"", READ_WRITE))
         sides[0].add_user("bob", "a", "b")
-        sides[0].switch_on()
+        sides[0].enable_auth()
         assert not isinstance(sides[0].sign_in("bob"), Failed)
         for side in sides:
             side.tokens = sides[0].tokens
@@ -43,7 +43,7 @@ def sides() -> Iterator[list[Side]]:
             side.close()
 
 
-def test_a_watch_without_read_permission_is_refused_and_its_stream_stays_open(sides: list[Side]) -> None:
+def test_a_watch_without_read_permission_is_refused_and_its_stream_stays_open(sides: list[ServerWithUsers]) -> None:
     """CVE-2026-73499, GHSA-xg4h-6gfc-h4m8: with permission to read one key, all keys after it could be watched."""
     side = sides[1]
     with watching(side.api, side.shown("bob")) as stream:
@@ -64,7 +64,7 @@ def test_a_watch_without_read_permission_is_refused_and_its_stream_stays_open(si
 
 
 @pytest.mark.parametrize("number", range(3))
-def test_a_revoked_permission_cancels_only_the_watches_that_need_it(sides: list[Side], number: int) -> None:
+def test_a_revoked_permission_cancels_only_the_watches_that_need_it(sides: list[ServerWithUsers], number: int) -> None:
     root, side = sides[0], sides[number]
     side.api.get(b"b", metadata=side.shown("bob"))  # Wait until the node has applied the writes of earlier tests.
     with watching(side.api, side.shown("bob")) as stream:
@@ -86,7 +86,7 @@ def test_a_revoked_permission_cancels_only_the_watches_that_need_it(sides: list[
     root.auth("UserGrantRole", "root", user="bob", role="a")
 
 
-def test_watches_of_a_deleted_user_are_canceled(sides: list[Side]) -> None:
+def test_watches_of_a_deleted_user_are_canceled(sides: list[ServerWithUsers]) -> None:
     root, side = sides[0], sides[2]
     root.add_user("eve", "a", by="root")
     assert not isinstance(side.sign_in("eve"), Failed)

@@ -26,26 +26,26 @@ from raftkv.state.auth.tokens import Tokens, digest_of
 from tests.server.gateway.http import Http
 from tests.server.grpc_api import Failed
 from tests.server.watching import watching
-from tests.state.auth.signing_in import BOTH, PASSWORD, Side
-from tests.state.auth.support import switching_on, table_of
+from tests.state.auth.signing_in import PASSWORD, READ_WRITE, ServerWithUsers
+from tests.state.auth.support import changes_enabling_auth, user_table_after
 from tests.support import wait_for
 
 ROOT = {"user": "root", "password": PASSWORD.format(name="root")}
 
 
-def read(side: Side, by: str, key: bytes, *, serializable: bool = True) -> Any:
+def read(side: ServerWithUsers, by: str, key: bytes, *, serializable: bool = True) -> Any:
     return side.call("etcdserverpb.KV", "Range", by, key=key, serializable=serializable)
 
 
 @pytest.fixture(scope="module")
-def survivor() -> Iterator[Side]:
+def survivor() -> Iterator[ServerWithUsers]:
     """The last running member of two. Root signed in before the other one was killed."""
     with LocalCluster.temporary(nodes=2, proxy=False) as cluster:
         cluster.up()
-        side = Side(cluster.endpoint("n1"))
-        side.add_role("bob", (b"bob/", b"bob0", BOTH))
+        side = ServerWithUsers(cluster.endpoint("n1"))
+        side.add_role("bob", (b"bob/", b"bob0", READ_WRITE))
         side.add_user("bob", "bob")
-        side.switch_on()
+        side.enable_auth()
         assert not isinstance(side.api.put(b"soup", b"hot", metadata=side.shown("root")), Failed)
         cluster.kill("n2")
         wait_for(lambda: side.api.put(b"soup", b"cold", metadata=side.shown("root")).text == NO_LEADER)
@@ -69,7 +69,12 @@ def survivor() -> Iterator[Side]:
     ],
 )
 def test_a_command_with_a_login_works_without_a_quorum(
-    survivor: Side, command: str, exit_code: int, text: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+    survivor: ServerWithUsers,
+    command: str,
+    exit_code: int,
+    text: str,
+    tmp_path: Path,
+    capfd: pytest.CaptureFixture[str],
 ) -> None:
     login = ["--endpoints", survivor.api.endpoint, "--user", f"{ROOT['user']}:{ROOT['password']}"]
 
@@ -80,7 +85,7 @@ def test_a_command_with_a_login_works_without_a_quorum(
 
 
 @pytest.mark.long
-def test_a_python_client_with_a_login_reads_without_a_quorum(survivor: Side, tmp_path: Path) -> None:
+def test_a_python_client_with_a_login_reads_without_a_quorum(survivor: ServerWithUsers, tmp_path: Path) -> None:
     with raftkv.connect(survivor.api.endpoint, **ROOT, timeout=10) as kv:
         assert kv.get("soup", serializable=True).text == "hot"
         assert kv.status()
@@ -88,7 +93,7 @@ def test_a_python_client_with_a_login_reads_without_a_quorum(survivor: Side, tmp
 
 
 @pytest.mark.long
-def test_the_page_accepts_a_login_without_a_quorum(survivor: Side) -> None:
+def test_the_page_accepts_a_login_without_a_quorum(survivor: ServerWithUsers) -> None:
     http = Http(f"http://{survivor.api.endpoint}")
     assert http.get("/page/live").status == 401
 
@@ -100,7 +105,7 @@ def test_the_page_accepts_a_login_without_a_quorum(survivor: Side) -> None:
 
 
 @pytest.mark.long
-def test_without_a_quorum_every_user_keeps_the_same_rights(survivor: Side) -> None:
+def test_without_a_quorum_every_user_keeps_the_same_rights(survivor: ServerWithUsers) -> None:
     assert survivor.sign_in("bob", "wrong").code == "INVALID_ARGUMENT"
     assert survivor.sign_in("eve").code == "INVALID_ARGUMENT"
     assert not isinstance(survivor.sign_in("bob"), Failed)
@@ -113,7 +118,7 @@ def test_without_a_quorum_every_user_keeps_the_same_rights(survivor: Side) -> No
 
 
 @pytest.mark.long
-def test_a_refused_watch_does_not_end_the_other_watches_without_a_quorum(survivor: Side) -> None:
+def test_a_refused_watch_does_not_end_the_other_watches_without_a_quorum(survivor: ServerWithUsers) -> None:
     assert not isinstance(survivor.sign_in("bob"), Failed)
 
     with watching(survivor.api, survivor.shown("bob")) as stream:
@@ -126,9 +131,9 @@ def test_a_refused_watch_does_not_end_the_other_watches_without_a_quorum(survivo
 def test_a_removed_user_reads_old_data_at_a_cut_off_member_and_nothing_once_it_is_back() -> None:
     with LocalCluster.temporary(nodes=3) as cluster:
         cluster.up()
-        here, there = (Side(cluster.endpoint(name)) for name in ("n1", "n3"))
+        here, there = (ServerWithUsers(cluster.endpoint(name)) for name in ("n1", "n3"))
         here.add_user("bob", "root")
-        here.switch_on()
+        here.enable_auth()
         here.api.put(b"soup", b"hot", metadata=here.shown("root"))
         there.tokens = dict(here.tokens)
         wait_for(lambda: not isinstance(read(there, "root", b"soup", serializable=False), Failed))
@@ -150,8 +155,8 @@ def test_a_removed_user_reads_old_data_at_a_cut_off_member_and_nothing_once_it_i
 def test_a_member_that_was_cut_off_for_a_moment_accepts_a_new_token() -> None:
     with LocalCluster.temporary(nodes=3) as cluster:
         cluster.up()
-        here, there = (Side(cluster.endpoint(name)) for name in ("n1", "n3"))
-        here.switch_on()
+        here, there = (ServerWithUsers(cluster.endpoint(name)) for name in ("n1", "n3"))
+        here.enable_auth()
         wait_for(lambda: not isinstance(there.sign_in("root"), Failed))
         cluster.partition("n1,n2|n3")
         wait_for(lambda: read(there, "root", b"soup", serializable=False) == Failed("UNAVAILABLE", NO_LEADER))
@@ -172,8 +177,8 @@ def test_a_member_that_was_cut_off_for_a_moment_accepts_a_new_token() -> None:
 def test_a_cut_off_member_sends_a_new_password_to_the_others():
     with LocalCluster.temporary(nodes=3) as cluster:
         cluster.up()
-        here, there = (Side(cluster.endpoint(name)) for name in ("n1", "n3"))
-        here.switch_on()
+        here, there = (ServerWithUsers(cluster.endpoint(name)) for name in ("n1", "n3"))
+        here.enable_auth()
         wait_for(lambda: not isinstance(there.sign_in("root"), Failed))
         cluster.partition("n1,n2|n3")
         wait_for(lambda: read(there, "root", b"soup", serializable=False) == Failed("UNAVAILABLE", NO_LEADER))
@@ -203,7 +208,7 @@ class Quorum:
 @pytest.mark.long
 async def test_a_member_that_is_without_a_quorum_for_too_long_refuses_every_login() -> None:
     quorum, now = Quorum(), [0.0]
-    users = table_of(switching_on())
+    users = user_table_after(changes_enabling_auth())
     authenticator = Authenticator(quorum, users=lambda: users, tokens=Tokens, token_ttl_s=2e5, clock=lambda: now[0])  # type: ignore[arg-type]
     token = authenticator.issue_local_token(Caller("root", users.revision))
     call: Any = SimpleNamespace(metadata=(("token", token),), identity=None)

@@ -18,7 +18,7 @@ from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.state.replicated_limits import KEYS_DELETED_MAX, LEAD_MAX_MS, LEASES_ENDED_MAX
 from tests.state.lease.support import grant, ids, keys, left, one, pass_time, renew, revoke
-from tests.state.machine.support import apply, crash_and_reopen, delete, everything, open_machine, put, txn
+from tests.state.machine.support import all_key_values, apply, crash_and_reopen, delete, open_machine, put, txn
 
 END_MS = 10_000 + LEAD_MAX_MS
 """The deadline of a lease of ten seconds that was granted at 0."""
@@ -43,17 +43,17 @@ def test_any_lease_id_except_0_can_be_granted(machine: StateMachine, lease: int)
 
     assert (ids(machine), keys(machine, lease)) == ([lease], [b"k"])
     one(machine, revoke(lease))
-    assert (ids(machine), everything(machine)) == ([], {})
+    assert (ids(machine), all_key_values(machine)) == ([], {})
 
 
 def test_a_lease_expires_at_its_deadline(machine: StateMachine) -> None:
     apply(machine, grant(7, 10), put(b"k", lease=7))
 
     pass_time(machine, END_MS - 1)
-    assert everything(machine) == {b"k": b"v"}
+    assert all_key_values(machine) == {b"k": b"v"}
     pass_time(machine, END_MS)
 
-    assert (ids(machine), everything(machine), machine.revision) == ([], {}, 3)
+    assert (ids(machine), all_key_values(machine), machine.revision) == ([], {}, 3)
 
 
 def test_renewing_a_lease_restarts_its_ttl(machine: StateMachine) -> None:
@@ -81,8 +81,8 @@ def test_revoking_a_lease_deletes_its_keys_in_one_revision(machine: StateMachine
     answer = one(machine, revoke(7))
 
     assert answer.header.revision == machine.revision == before + 1
-    assert everything(machine) == {b"c": b"v"}
-    assert everything(machine, before) == {b"a": b"v", b"b": b"v", b"c": b"v"}
+    assert all_key_values(machine) == {b"c": b"v"}
+    assert all_key_values(machine, before) == {b"a": b"v", b"b": b"v", b"c": b"v"}
 
 
 def test_revoking_a_lease_without_keys_makes_no_revision(machine: StateMachine) -> None:
@@ -106,7 +106,7 @@ def test_a_put_without_a_lease_detaches_the_key(machine: StateMachine) -> None:
 
     assert keys(machine, 7) == []
     one(machine, revoke(7))
-    assert everything(machine) == {b"k": b"v"}
+    assert all_key_values(machine) == {b"k": b"v"}
 
 
 def test_a_put_can_move_a_key_to_another_lease(machine: StateMachine) -> None:
@@ -126,7 +126,7 @@ def test_deleting_a_key_detaches_it_from_its_lease(machine: StateMachine) -> Non
 
     assert keys(machine, 7) == [b"b"]
     one(machine, revoke(7))
-    assert everything(machine) == {b"a": b"v"}
+    assert all_key_values(machine) == {b"a": b"v"}
 
 
 def test_puts_and_deletes_in_a_txn_change_leases_as_alone(machine: StateMachine) -> None:
@@ -158,7 +158,7 @@ def test_a_put_with_an_unknown_lease_changes_nothing(machine: StateMachine) -> N
     )
 
     assert all(isinstance(answer, NotFound) for answer in answers)
-    assert (everything(machine), keys(machine, 7)) == ({b"k": b"v"}, [b"k"])
+    assert (all_key_values(machine), keys(machine, 7)) == ({b"k": b"v"}, [b"k"])
 
 
 def test_the_longest_key_can_have_a_lease(machine: StateMachine) -> None:
@@ -192,8 +192,8 @@ def test_leases_expire_in_order_of_their_deadlines(machine: StateMachine) -> Non
     pass_time(machine, 60_000)
 
     assert machine.revision == before + 3
-    assert list(everything(machine, before + 1)) == [b"b", b"c"]
-    assert list(everything(machine, before + 2)) == [b"c"]
+    assert list(all_key_values(machine, before + 1)) == [b"b", b"c"]
+    assert list(all_key_values(machine, before + 2)) == [b"c"]
 
 
 def test_the_remaining_ttl_is_in_whole_seconds(machine: StateMachine) -> None:
@@ -225,7 +225,7 @@ def test_leases_and_their_clock_survive_a_restart_and_a_snapshot(tmp_path: Path)
     other.install(tmp_path / "snapshot", meta)
     for one_of_two in (machine, other):
         pass_time(one_of_two, END_MS)
-        assert (ids(one_of_two), everything(one_of_two)) == ([8], {b"b": b"v"})
+        assert (ids(one_of_two), all_key_values(one_of_two)) == ([8], {b"b": b"v"})
     machine.close()
     other.close()
 

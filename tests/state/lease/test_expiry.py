@@ -24,7 +24,7 @@ from tests.state.lease.support import (
     renew,
     revoke,
 )
-from tests.state.machine.support import apply, batch, everything, put
+from tests.state.machine.support import all_key_values, apply, batch, put
 
 
 def read_clock(machine: StateMachine, wall_ms: int, *, term: int, now_ms: int = 0) -> None:
@@ -39,7 +39,7 @@ def test_a_stop_counts_for_keys_with_a_ttl_and_not_for_other_leases(machine: Sta
 
     read_clock(machine, NOON_MS + HOUR_MS, term=2)
 
-    assert not everything(machine)
+    assert not all_key_values(machine)
     assert {lease: left(machine, lease).TTL for lease in ids(machine)} == {8: 3600, 9: 60}
 
 

@@ -13,7 +13,7 @@ from raftkv.state.auth.authorization import is_for_members
 from raftkv.state.machine import AppliedProposal, Bootstrap, StateMachine, StoreLimits
 
 CLUSTER = 0xC1
-US = (1, 1)
+OWN_PROPOSER = (1, 1)
 """The origin and incarnation whose responses the tests use."""
 
 BOOTSTRAP = Bootstrap(
@@ -70,8 +70,8 @@ def txn(*operations: rpc.RequestOp) -> store_pb2.Command:
 def batch(
     index: int,
     *commands: store_pb2.Command,
-    origin: int = US[0],
-    incarnation: int = US[1],
+    origin: int = OWN_PROPOSER[0],
+    incarnation: int = OWN_PROPOSER[1],
     sequence: int | None = None,
     settled_below: int = 0,
     term: int = 1,
@@ -103,7 +103,7 @@ def _caller(caller: Caller, commands: int) -> store_pb2.Caller:
 def apply(machine: StateMachine, *commands: store_pb2.Command, caller: Caller | None = None) -> list:
     """Apply one batch as the next entry, and return its responses."""
     entry = batch(machine.applied_index + 1, *commands, caller=caller)
-    batches: list[AppliedProposal] = machine.apply([entry], wanted=US)
+    batches: list[AppliedProposal] = machine.apply([entry], wanted=OWN_PROPOSER)
     assert len(batches) == 1, batches
     return batches[0].answers
 
@@ -114,7 +114,7 @@ def get(machine: StateMachine, key: bytes, revision: int = 0) -> bytes | None:
     return answer.kvs[0].value if answer.kvs else None
 
 
-def everything(machine: StateMachine, revision: int = 0) -> dict[bytes, bytes]:
+def all_key_values(machine: StateMachine, revision: int = 0) -> dict[bytes, bytes]:
     answer = machine.range(rpc.RangeRequest(key=b"\0", range_end=b"\0", revision=revision))
     return {kv.key: kv.value for kv in answer.kvs}
 

@@ -18,7 +18,7 @@ from raftkv.state.machine import Answer, StateMachine
 from raftkv.state.mvcc import work_limit
 from raftkv.state.mvcc.responses import LargeResponse
 from raftkv.version import EQUAL_WORK
-from tests.state.machine.support import US, apply, batch, open_machine, put, txn
+from tests.state.machine.support import OWN_PROPOSER, apply, batch, open_machine, put, txn
 
 KEYS = 3_000
 LARGE = [b"large/%d" % number for number in range(5)]
@@ -75,7 +75,7 @@ COMMANDS = {
 
 def in_steps(machine: StateMachine, command: store_pb2.Command) -> tuple[Answer, list[bytes]]:
     """Apply a command. Returns its response, and what a read of a changed key returned between two steps."""
-    steps = machine.apply_in_steps([batch(machine.applied_index + 1, command)], wanted=US)
+    steps = machine.apply_in_steps([batch(machine.applied_index + 1, command)], wanted=OWN_PROPOSER)
     seen: list[bytes] = []
     while True:
         try:
@@ -144,7 +144,7 @@ def test_a_short_range_between_the_steps_of_a_command_does_not_see_its_changes(m
     before = machine.gets([listing])
     command = txn(op(request_put={"key": b"small/"}), delete_op(b"small/0002", end), *map(get_op, LARGE))
 
-    steps = machine.apply_in_steps([batch(machine.applied_index + 1, command)], wanted=US)
+    steps = machine.apply_in_steps([batch(machine.applied_index + 1, command)], wanted=OWN_PROPOSER)
     seen = [machine.gets([listing]) for _ in steps]
 
     assert rpc.RangeResponse.FromString(before[0]).count == 10

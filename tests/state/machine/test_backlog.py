@@ -17,7 +17,7 @@ from raftkv.state.command_table import COMMANDS
 from raftkv.state.machine import backlog as rule
 from raftkv.state.machine.backlog import Backlog
 from tests.state.auth.support import user_changes
-from tests.state.machine.support import US, apply, batch, delete, open_machine, put
+from tests.state.machine.support import OWN_PROPOSER, apply, batch, delete, open_machine, put
 
 APP, OTHER, ROOT = (Caller(name, ALWAYS_VALID) for name in ("app", "other", "root"))
 LEASE, MISSING, TTL_S, DEADLINE_MS = 7, 8, 5, 5500
@@ -35,7 +35,7 @@ def machine(tmp_path):
 
 
 def backlog_of(machine, *entries):
-    backlog = Backlog(machine.applied_index, US)
+    backlog = Backlog(machine.applied_index, OWN_PROPOSER)
     for entry in entries:
         backlog.add(entry)
     return backlog
@@ -225,7 +225,7 @@ def test_a_repetition_of_an_applied_batch_gets_no_response(machine):
 
 def test_a_renewal_behind_a_snapshot_that_is_not_installed_gets_no_response(machine):
     snapshot_index = machine.applied_index + 1
-    backlog = Backlog(snapshot_index, US)
+    backlog = Backlog(snapshot_index, OWN_PROPOSER)
 
     backlog.add(batch(snapshot_index + 1, RENEWAL, sequence=10, caller=APP))
 

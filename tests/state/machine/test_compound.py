@@ -24,7 +24,7 @@ from raftkv.state.machine import StateMachine, compound
 from raftkv.state.machine.replay import replay_entries
 from raftkv.state.mvcc import writer_candidates
 from tests.state.machine.support import apply, batch, open_machine, put
-from tests.state.machine.test_sessions import numbered, opened
+from tests.state.machine.test_sessions import opened, with_session_number
 
 FRAMED = {"head_min": b"3 ", "head_max": b"7 ", "tail": b"."}
 MARKED = sign(0, is_shared=True)
@@ -69,7 +69,7 @@ def test_an_increment_changes_only_a_number_of_the_requested_form(
 
 
 def test_a_repeated_increment_gets_its_first_response(machine: StateMachine) -> None:
-    command = numbered(increment(creates=True), opened(machine), 1)
+    command = with_session_number(increment(creates=True), opened(machine), 1)
 
     first, _, again = apply(machine, command, increment(), command)
 
@@ -92,13 +92,13 @@ def lock(lease: int, **fields: Any) -> Command:
 def test_a_repeated_lock_is_recognized_at_a_member_with_another_minimum_ttl(machine: StateMachine) -> None:
     session = opened(machine)
 
-    first, again = apply(machine, *(numbered(lock(7, grant_ttl=ttl), session, 1) for ttl in (2, 5)))
+    first, again = apply(machine, *(with_session_number(lock(7, grant_ttl=ttl), session, 1) for ttl in (2, 5)))
 
     assert (first.key_count, first.ttl, again) == (1, 2, first)
 
 
 def test_a_repeated_lock_whose_key_is_gone_is_not_reported_as_free(machine: StateMachine) -> None:
-    command = numbered(lock(7), opened(machine), 1)
+    command = with_session_number(lock(7), opened(machine), 1)
 
     first, *_, again = apply(machine, command, lock(7, leaves=True), lock(8), command)
 
@@ -154,7 +154,7 @@ def test_only_a_reader_is_told_whether_a_writer_is_before_it(machine: StateMachi
 
 @pytest.mark.parametrize("between", [[lock(8)], [lock(7, leaves=True), lock(8, value=MARKED)]])
 def test_a_repeated_reader_is_told_nothing_after_a_later_writer_or_its_own_end(machine: StateMachine, between) -> None:
-    command = numbered(lock(7, value=MARKED), opened(machine), 1)
+    command = with_session_number(lock(7, value=MARKED), opened(machine), 1)
 
     first, *_, again = apply(machine, command, *between, command)
 

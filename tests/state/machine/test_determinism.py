@@ -18,11 +18,11 @@ from raftkv.raft.types import Entry
 from raftkv.state.machine import StateMachine
 from tests.state.lease.support import advance, grant, ids, left, renew, revoke
 from tests.state.machine.support import (
+    all_key_values,
     batch,
     compact,
     crash_and_reopen,
     delete,
-    everything,
     open_machine,
     put,
     replay,
@@ -115,7 +115,7 @@ def test_equal_logs_produce_equal_states(tmp_path: Path, seed: int) -> None:
     assert (lived.membership, lived.members) == (plain.membership, plain.members)
     oldest = max(plain.compact_revision, 1)
     for revision in range(oldest, plain.revision + 1):
-        assert everything(lived, revision) == everything(plain, revision), revision
+        assert all_key_values(lived, revision) == all_key_values(plain, revision), revision
         if revision > oldest:
             assert lived.hash_kv(revision) == plain.hash_kv(revision), revision
     plain.close()

@@ -17,7 +17,7 @@ import pytest
 from raftkv.state.machine import StateMachine
 from tests.needs import needs
 from tests.rigs.strace import require_strace
-from tests.state.machine.support import apply, batch, everything, open_machine, put
+from tests.state.machine.support import all_key_values, apply, batch, open_machine, put
 
 pytestmark = needs("strace")
 
@@ -100,7 +100,7 @@ def test_a_kill_at_any_disk_call_loses_no_commit(tmp_path: Path, call: tuple[str
     assert machine.applied_index >= reported.count("c")
     assert machine.revision == 1 + 2 * machine.applied_index
     if machine.applied_index:
-        assert everything(machine)[b"n"] == b"%d" % machine.applied_index
+        assert all_key_values(machine)[b"n"] == b"%d" % machine.applied_index
     apply(machine, put(b"goes on"))
     machine.close()
 
@@ -143,14 +143,14 @@ def test_a_killed_snapshot_install_leaves_the_old_or_the_new_state(
     donor = open_machine(tmp_path / "donor")
     donor.apply([batch(index, put(b"new%d" % index)) for index in range(1, 30)])
     donor.prepare_snapshot()(Path(f"{state}.snapshot"))
-    states = {1: {b"old": b"v"}, 29: everything(donor)}
+    states = {1: {b"old": b"v"}, 29: all_key_values(donor)}
     donor.close()
 
     _, reported = run_with_fault(INSTALLER, state, f"{call[0]}:signal=KILL:when={call[1]}")
 
     assert reported == "r"
     machine = StateMachine.open(state)
-    assert everything(machine) == states[machine.applied_index]
+    assert all_key_values(machine) == states[machine.applied_index]
     assert machine.applied_index == index
     apply(machine, put(b"goes on"))
     machine.close()

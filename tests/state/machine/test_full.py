@@ -16,7 +16,17 @@ import pytest
 from raftkv.errors import DiskFullError
 from raftkv.state.mvcc.environment import Environment
 from tests.needs import needs
-from tests.state.machine.support import US, apply, batch, compact, crash_and_reopen, everything, get, open_machine, put
+from tests.state.machine.support import (
+    OWN_PROPOSER,
+    all_key_values,
+    apply,
+    batch,
+    compact,
+    crash_and_reopen,
+    get,
+    open_machine,
+    put,
+)
 
 TINY_MAP = 1 << 20
 
@@ -31,10 +41,10 @@ def test_the_database_map_grows_under_load(tmp_path: Path) -> None:
         if number % 7 == 0:
             machine.commit()
 
-    assert len(everything(machine)) == 3000
+    assert len(all_key_values(machine)) == 3000
     machine.close()
     machine = open_machine(tmp_path, map_bytes=TINY_MAP)
-    assert len(everything(machine)) == 3000
+    assert len(all_key_values(machine)) == 3000
     machine.close()
 
 
@@ -48,14 +58,14 @@ def test_a_database_map_that_fills_during_a_batch_loses_no_command(tmp_path: Pat
     answers = []
 
     for entry in entries:  # Never committed, so everything is applied again each time the map is full.
-        answers += machine.apply([entry], wanted=US)
+        answers += machine.apply([entry], wanted=OWN_PROPOSER)
 
-    assert answers == roomy.apply(entries, wanted=US)
+    assert answers == roomy.apply(entries, wanted=OWN_PROPOSER)
     assert machine.hash_kv() == roomy.hash_kv()
     machine.commit()
     machine = crash_and_reopen(machine, tmp_path / "tiny", map_bytes=TINY_MAP)
     assert machine.hash_kv() == roomy.hash_kv()
-    assert machine.is_applied(*US, 59)
+    assert machine.is_applied(*OWN_PROPOSER, 59)
     machine.close()
     roomy.close()
 
@@ -130,7 +140,7 @@ def test_a_commit_succeeds_if_space_returns_during_its_rollback(small_disk: Path
 
     assert not ballast.exists()
     machine = crash_and_reopen(machine, small_disk / "state", map_bytes=1 << 26)
-    assert len(everything(machine)) == 30
+    assert len(all_key_values(machine)) == 30
     machine.close()
 
 
@@ -146,7 +156,7 @@ def test_a_crash_on_a_full_disk_keeps_the_last_commit(small_disk: Path) -> None:
     machine = crash_and_reopen(machine, small_disk / "state", map_bytes=1 << 26)
 
     assert machine.applied_index == 1
-    assert everything(machine) == {b"a": b"first"}
+    assert all_key_values(machine) == {b"a": b"first"}
     machine.close()
 
 
@@ -176,5 +186,5 @@ def test_a_defragmentation_that_does_not_fit_on_the_disk_changes_nothing(small_d
     apply(machine, put(b"more"))
     machine.commit()
     machine = crash_and_reopen(machine, small_disk / "state", map_bytes=1 << 26)
-    assert len(everything(machine)) == 26
+    assert len(all_key_values(machine)) == 26
     machine.close()

@@ -23,8 +23,8 @@ from raftkv.state.machine.replay import replay_entries
 from raftkv.state.mvcc.validate import check_command
 from raftkv.state.replicated_limits import CLAIMED_BYTES
 from raftkv.version import CLUSTER_VERSION
-from tests.state.machine.support import apply, batch, compact, delete, everything, open_machine, put, txn
-from tests.state.machine.test_sessions import numbered, opened
+from tests.state.machine.support import all_key_values, apply, batch, compact, delete, open_machine, put, txn
+from tests.state.machine.test_sessions import opened, with_session_number
 
 GRANT = Command(lease_grant={"ID": 7, "TTL": 600})
 MAP_BYTES = 1 << 20
@@ -61,7 +61,7 @@ def test_a_claim_takes_the_oldest_free_jobs_with_the_writes_of_a_transaction(mac
 
 
 def test_a_repeated_claim_gets_its_first_response(machine):
-    command = numbered(claim(), opened(machine), 1)
+    command = with_session_number(claim(), opened(machine), 1)
 
     *_, first, again, following = apply(machine, *jobs([1, 2]), command, command, claim())
 
@@ -81,7 +81,7 @@ def test_a_job_is_finished_and_the_next_one_claimed_only_while_its_claim_is_unch
     wrong, second, again = apply(machine, claim(finishes=[b"taken/00001"], finishes_revision=1), ending, ending)
 
     assert (wrong.revision, second.revision, again.revision) == (0, first.revision + 1, 0)
-    assert list(everything(machine)) == [b"q/jobs/00002", b"q/jobs/00003", b"q/taken/00002"]
+    assert list(all_key_values(machine)) == [b"q/jobs/00002", b"q/jobs/00003", b"q/taken/00002"]
 
 
 @pytest.mark.parametrize(("notes", "expected"), [(None, []), (b"has died", []), (b"has failed", [1, 2])])
@@ -112,7 +112,7 @@ def test_a_restore_can_stop_between_two_claims_of_an_entry(machine):
 
     replay_entries(machine, [batch(machine.applied_index + 1, *[claim()] * 5)], last_revision=machine.revision + 2)
 
-    assert [key for key in everything(machine) if b"taken" in key] == [b"q/taken/00000", b"q/taken/00001"]
+    assert [key for key in all_key_values(machine) if b"taken" in key] == [b"q/taken/00000", b"q/taken/00001"]
 
 
 def calls_in(work):
@@ -260,7 +260,7 @@ def test_the_free_jobs_depend_only_on_the_keys(tmp_path, seed, monkeypatch):
                 machine = choose.choice((restart, install_snapshot, defragment))(machine, tmp_path)
             elif number > 50 and choose.random() < 0.5:  # Until then, the index stays in the data file.
                 machine.upkeep.when_idle()
-            keys, count = everything(machine), choose.choice((1, 3, 5, 50))
+            keys, count = all_key_values(machine), choose.choice((1, 3, 5, 50))
 
             for prefix in prefixes:
                 assert machine.first_jobs(prefix, count, ANONYMOUS) == free_jobs_in(keys, prefix, count)

@@ -17,7 +17,7 @@ from raftkv.state.machine.users import lease_is_in
 from raftkv.state.mvcc import leases
 from raftkv.state.mvcc import store as store_module
 from raftkv.state.mvcc.long_keys import LongKeys
-from tests.state.auth.support import BOTH, switching_on, user_with
+from tests.state.auth.support import READ_WRITE, changes_adding_user, changes_enabling_auth
 from tests.state.lease.support import grant, revoke
 from tests.state.machine.support import apply, delete, open_machine, put
 from tests.state.machine.test_small_work import raise_version
@@ -42,7 +42,10 @@ def test_puts_on_a_lease_read_each_of_its_long_keys_about_once(machine, monkeypa
     monkeypatch.setattr(store_module, "DEFERRED_KEYS_MIN", 1)
     foreign_count = {"none": 0, "one": 1}.get(foreign, KEYS)
     keys = [long_key(b"ann" if number < foreign_count else b"bob", number) for number in range(KEYS)]
-    changes = [Command(auth=one) for one in (*user_with("bob", (b"bob/", b"bob0", BOTH)), *switching_on())]
+    changes = [
+        Command(auth=one)
+        for one in (*changes_adding_user("bob", (b"bob/", b"bob0", READ_WRITE)), *changes_enabling_auth())
+    ]
     apply(machine, grant(7), *(put(key, lease=7) for key in keys), *changes, caller=THE_NODE)
     if foreign == "all, but deleted":
         apply(machine, delete(b"ann/", b"ann0"), caller=THE_NODE)

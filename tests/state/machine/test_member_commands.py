@@ -14,7 +14,7 @@ from raftkv.state.auth import ANONYMOUS, THE_NODE, Caller
 from raftkv.state.auth.caller import ALWAYS_VALID
 from raftkv.version import MEMBER_COMMANDS
 from tests.server.calls.test_validation import FOR_MEMBERS
-from tests.state.auth.support import switching_on
+from tests.state.auth.support import changes_enabling_auth
 from tests.state.machine.support import apply, batch, open_machine, put
 
 ROOT = Caller("root", ALWAYS_VALID)
@@ -30,7 +30,7 @@ def machine(tmp_path):
 def prepare(machine, version, *, has_users=True):
     apply(machine, store_pb2.Command(raise_version=version))
     if has_users:
-        apply(machine, *(store_pb2.Command(auth=change) for change in switching_on()))
+        apply(machine, *(store_pb2.Command(auth=change) for change in changes_enabling_auth()))
 
 
 @pytest.mark.parametrize("caller", [ANONYMOUS, ROOT], ids=["without users", "root"])

@@ -19,7 +19,7 @@ from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.version import CLUSTER_VERSION
 from tests.state.lease.support import grant
-from tests.state.machine.support import apply, compact, crash_and_reopen, delete, everything, open_machine, put
+from tests.state.machine.support import all_key_values, apply, compact, crash_and_reopen, delete, open_machine, put
 
 LONG = b"long" * 200
 
@@ -68,7 +68,7 @@ def test_a_full_map_builds_the_index_again_and_spares_a_hash_in_progress(tmp_pat
 
     apply(machine, *(put(b"large%d" % number, bytes(100_000)) for number in range(50)))
 
-    assert everything(machine).keys() >= {b"k0", b"large49", LONG}
+    assert all_key_values(machine).keys() >= {b"k0", b"large49", LONG}
     machine.close()
 
 
@@ -79,7 +79,7 @@ def test_a_disk_that_is_too_full_for_a_new_index_ends_the_state_machine(
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     machine = settled(filled(tmp_path))
-    old, expected = machine._store.environment.index, everything(machine)
+    old, expected = machine._store.environment.index, all_key_values(machine)
     with monkeypatch.context() as patch:
         patch.setattr(Path, "unlink", no_space)
         with pytest.raises(StorageError, match="cannot create the index") as raised:
@@ -89,7 +89,7 @@ def test_a_disk_that_is_too_full_for_a_new_index_ends_the_state_machine(
     with pytest.raises(lmdb.Error, match="closed"):
         old.env.info()  # Two indexes would take twice the memory.
     machine = crash_and_reopen(machine, tmp_path)
-    assert everything(machine) == expected
+    assert all_key_values(machine) == expected
     machine.close()
 
 

@@ -14,15 +14,15 @@ import pytest
 
 from raftkv.errors import CorruptionError
 from raftkv.state.machine.origins import OriginRecord, Origins
-from tests.state.machine.support import US, batch, crash_and_reopen, get, open_machine, put
+from tests.state.machine.support import OWN_PROPOSER, batch, crash_and_reopen, get, open_machine, put
 
 
 def test_a_repeated_batch_is_applied_once(tmp_path: Path) -> None:
     machine = open_machine(tmp_path)
 
-    first = machine.apply([batch(1, put(b"a", b"1"), sequence=1)], wanted=US)
-    machine.apply([batch(2, put(b"a", b"2"), sequence=2)], wanted=US)
-    again = machine.apply([batch(3, put(b"a", b"1"), sequence=1)], wanted=US)
+    first = machine.apply([batch(1, put(b"a", b"1"), sequence=1)], wanted=OWN_PROPOSER)
+    machine.apply([batch(2, put(b"a", b"2"), sequence=2)], wanted=OWN_PROPOSER)
+    again = machine.apply([batch(3, put(b"a", b"1"), sequence=1)], wanted=OWN_PROPOSER)
 
     assert [one.sequence for one in first] == [1]
     assert again == []
@@ -55,11 +55,11 @@ def test_a_duplicate_batch_is_detected_after_a_snapshot(tmp_path: Path) -> None:
     other = open_machine(tmp_path / "two")
     other.install(tmp_path / "snapshot", meta)
 
-    other.apply([batch(2, put(b"a"), sequence=5)], wanted=US)
+    other.apply([batch(2, put(b"a"), sequence=5)], wanted=OWN_PROPOSER)
 
     assert other.revision == 2
-    assert other.is_applied(*US, 5)
-    assert not other.is_applied(*US, 6)
+    assert other.is_applied(*OWN_PROPOSER, 5)
+    assert not other.is_applied(*OWN_PROPOSER, 6)
     machine.close()
     other.close()
 

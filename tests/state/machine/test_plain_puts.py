@@ -25,7 +25,7 @@ def encoded(*commands):
     return store_pb2.BatchRequest(commands=commands).SerializeToString()
 
 
-def numbered(command, session, sequence, settled_below=0):
+def with_session_number(command, session, sequence, settled_below=0):
     command.session, command.sequence, command.settled_below = session, sequence, settled_below
     return command
 
@@ -42,7 +42,7 @@ def numbered(command, session, sequence, settled_below=0):
         put(b"a", prev_kv=True),
         put(b"a", ignore_value=True),
         put(b"a", ignore_lease=True),
-        numbered(put(b"a"), 5, 1, settled_below=2),
+        with_session_number(put(b"a"), 5, 1, settled_below=2),
     ],
 )
 def test_a_batch_with_another_command_has_no_plain_puts(command, others):
@@ -54,7 +54,7 @@ def test_an_empty_batch_has_no_plain_puts():
 
 
 def test_fields_that_only_some_puts_have_stay_with_these_puts():
-    puts = read(encoded(put(b"a", b""), numbered(put(b"b", b"2", lease=7), 5, 9), *[put(b"c", b"3")] * MANY))
+    puts = read(encoded(put(b"a", b""), with_session_number(put(b"b", b"2", lease=7), 5, 9), *[put(b"c", b"3")] * MANY))
 
     assert (puts.keys[:3], puts.values[:3], puts.leases[:3]) == ([b"a", b"b", b"c"], [b"", b"2", b"3"], [0, 7, 0])
     assert (puts.sessions[5].positions, puts.sessions[5].sequences) == ([1], [9])

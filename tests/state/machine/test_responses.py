@@ -15,8 +15,8 @@ from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb.store_pb2 import Command
 from raftkv.state.mvcc import creation_order, index_entries, reading, response_limit, selection, work_limit
 from raftkv.version import CLUSTER_VERSION
-from tests.state.machine.support import US, apply, batch, delete, open_machine, put, txn
-from tests.state.machine.test_sessions import numbered, opened
+from tests.state.machine.support import OWN_PROPOSER, apply, batch, delete, open_machine, put, txn
+from tests.state.machine.test_sessions import opened, with_session_number
 
 OLDEST = {"sort_target": "CREATE", "sort_order": "ASCEND", "limit": 1}
 OPTIONS = [
@@ -69,7 +69,9 @@ def reads(count, key=b"large"):
 
 def apply_together(machine, commands, in_session):
     session = opened(machine) if in_session else 0
-    return apply(machine, *(numbered(command, session, number) for number, command in enumerate(commands, 1)))
+    return apply(
+        machine, *(with_session_number(command, session, number) for number, command in enumerate(commands, 1))
+    )
 
 
 def counts(answers):
@@ -130,7 +132,7 @@ def test_cached_ranges_see_the_earlier_writes_of_their_txn_and_other_reads_do_no
             operations.append({"request_put" if is_put else "request_delete_range": {"key": key}})
             operations += [{"request_range": one} for one in requests]
             expected_counts += [len(keys)] * len(requests)
-        steps = machine.apply_in_steps([batch(machine.applied_index + 1, txn(*operations))], wanted=US)
+        steps = machine.apply_in_steps([batch(machine.applied_index + 1, txn(*operations))], wanted=OWN_PROPOSER)
         try:
             while True:
                 next(steps)
@@ -193,7 +195,8 @@ def test_a_session_stores_the_same_on_the_member_that_uses_its_reserve(machine, 
             apply(member, *(put(key, bytes(100_000)) for key in keys))
             session = opened(member)
         commands = [
-            numbered(Command(delete_range={"key": key, "prev_kv": True}), session, int(key) + 1) for key in keys
+            with_session_number(Command(delete_range={"key": key, "prev_kv": True}), session, int(key) + 1)
+            for key in keys
         ]
 
         answers = apply(machine, *commands)

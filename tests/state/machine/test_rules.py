@@ -17,7 +17,7 @@ from raftkv.state.machine import sessions
 from raftkv.state.machine.sessions import Sessions
 from raftkv.state.mvcc import work_limit
 from tests.state.machine.support import BOOTSTRAP, CLUSTER, apply, delete, get, open_machine, put, txn
-from tests.state.machine.test_sessions import numbered, opened
+from tests.state.machine.test_sessions import opened, with_session_number
 
 KEYS_MAX = 10
 ALL = {"key": b"k", "range_end": b"l"}
@@ -68,7 +68,7 @@ def answers_after_a_large_response(machine):
     fill(machine)
     session = opened(machine)
     large, small = txn(rpc.RequestOp(request_range=ALL)), txn(rpc.RequestOp(request_range={"key": b"k0"}))
-    return succeeds(machine, numbered(large, session, 1), numbered(small, session, 2))
+    return succeeds(machine, with_session_number(large, session, 1), with_session_number(small, session, 2))
 
 
 def compares_many_deleted_keys(machine):
@@ -83,13 +83,13 @@ def refuses_the_command_of_a_member(machine):
 
 def drops_the_oldest_response(machine):
     apply(machine, put(b"k", bytes(1000)))
-    writes = [numbered(put(b"k", bytes(1000), prev_kv=True), opened(machine), 1) for _ in range(2)]
+    writes = [with_session_number(put(b"k", bytes(1000), prev_kv=True), opened(machine), 1) for _ in range(2)]
     return not succeeds(machine, *writes, writes[0])
 
 
 def deletes_the_oldest_session(machine):
     oldest, *_ = [opened(machine) for _ in range(20)]
-    return not succeeds(machine, numbered(put(b"k"), oldest, 1))
+    return not succeeds(machine, with_session_number(put(b"k"), oldest, 1))
 
 
 def limits_all_tokens(machine):

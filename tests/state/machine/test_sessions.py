@@ -37,11 +37,11 @@ from raftkv.state.replicated_limits import SESSION_TTL_MS
 from raftkv.version import OLDEST_GIVE_WAY, OWN_ANSWERS
 from tests.state.machine.support import (
     CLUSTER,
+    all_key_values,
     apply,
     batch,
     crash_and_reopen,
     delete,
-    everything,
     get,
     open_machine,
     put,
@@ -55,7 +55,9 @@ def opened(machine: StateMachine) -> int:
     return session
 
 
-def numbered(command: store_pb2.Command, session: int, sequence: int, *, settled_below: int = 0) -> store_pb2.Command:
+def with_session_number(
+    command: store_pb2.Command, session: int, sequence: int, *, settled_below: int = 0
+) -> store_pb2.Command:
     command.session, command.sequence, command.settled_below = session, sequence, settled_below
     return command
 
@@ -74,7 +76,7 @@ def message(answer: object) -> str:
 def test_a_repeated_write_gets_the_first_response_and_is_not_applied_again(tmp_path: Path) -> None:
     machine = open_machine(tmp_path)
     session = opened(machine)
-    write = numbered(put(b"a", b"1"), session, 1)
+    write = with_session_number(put(b"a", b"1"), session, 1)
 
     (first,) = apply(machine, write)
     apply(machine, put(b"a", b"2"))
@@ -102,7 +104,7 @@ def test_responses_of_every_kind_are_stored_for_repeated_writes(tmp_path: Path, 
     machine = open_machine(tmp_path / "state")
     session = opened(machine)
     apply(machine, put(b"a", b"1"))
-    write = numbered(command, session, 7)
+    write = with_session_number(command, session, 7)
 
     (first,) = apply(machine, write)
     machine.close()
@@ -117,7 +119,7 @@ def test_a_repeated_write_that_was_refused_is_refused_again(tmp_path: Path) -> N
     """It keeps its first result, even if it could succeed now."""
     machine = open_machine(tmp_path)
     session = opened(machine)
-    write = numbered(put(b"a", b"", ignore_value=True), session, 1)
+    write = with_session_number(put(b"a", b"", ignore_value=True), session, 1)
 
     (first,) = apply(machine, write)
     apply(machine, put(b"a", b"1"))
@@ -131,7 +133,7 @@ def test_a_repeated_write_that_was_refused_is_refused_again(tmp_path: Path) -> N
 def test_every_node_stores_the_responses_of_a_session(tmp_path: Path) -> None:
     machine = open_machine(tmp_path)
     session = opened(machine)
-    write = numbered(put(b"a", b"1", prev_kv=True), session, 1)
+    write = with_session_number(put(b"a", b"1", prev_kv=True), session, 1)
     machine.apply([batch(machine.applied_index + 1, write, origin=9)])
 
     (answer,) = apply(machine, write)
@@ -144,11 +146,13 @@ def test_every_node_stores_the_responses_of_a_session(tmp_path: Path) -> None:
 def test_responses_are_stored_until_the_client_acknowledges_them(tmp_path: Path) -> None:
     machine = open_machine(tmp_path)
     session = opened(machine)
-    apply(machine, *(numbered(put(b"a", b"%d" % n), session, n) for n in (1, 2, 3)))
+    apply(machine, *(with_session_number(put(b"a", b"%d" % n), session, n) for n in (1, 2, 3)))
 
-    apply(machine, numbered(put(b"a", b"4"), session, 4, settled_below=3))
+    apply(machine, with_session_number(put(b"a", b"4"), session, 4, settled_below=3))
 
-    late, kept = apply(machine, numbered(put(b"a", b"2"), session, 2), numbered(put(b"a", b"3"), session, 3))
+    late, kept = apply(
+        machine, with_session_number(put(b"a", b"2"), session, 2), with_session_number(put(b"a", b"3"), session, 3)
+    )
     assert message(late) == SESSION_SETTLED
     assert kept.header.revision == 4
     assert get(machine, b"a") == b"4"
@@ -159,7 +163,10 @@ def test_sessions_survive_a_crash(tmp_path: Path) -> None:
     path = tmp_path / "state"
     machine = open_machine(path)
     session = opened(machine)
-    committed, replayed = numbered(put(b"a", b"1"), session, 1), numbered(put(b"b", b"2"), session, 2)
+    committed, replayed = (
+        with_session_number(put(b"a", b"1"), session, 1),
+        with_session_number(put(b"b", b"2"), session, 2),
+    )
     (first,) = apply(machine, committed)
     machine.commit()
     entry = batch(machine.applied_index + 1, replayed)
@@ -177,7 +184,7 @@ def test_sessions_survive_a_crash(tmp_path: Path) -> None:
 def test_snapshots_contain_sessions(tmp_path: Path) -> None:
     giver, taker = open_machine(tmp_path / "giver"), open_machine(tmp_path / "taker")
     session = opened(giver)
-    write = numbered(put(b"a", b"1"), session, 1)
+    write = with_session_number(put(b"a", b"1"), session, 1)
     (first,) = apply(giver, write)
     meta = giver.prepare_snapshot()(tmp_path / "snapshot")
     giver.close()
@@ -185,7 +192,7 @@ def test_snapshots_contain_sessions(tmp_path: Path) -> None:
     taker.install(tmp_path / "snapshot", meta)
 
     assert apply(taker, write) == [first]
-    assert everything(taker) == {b"a": b"1"}
+    assert all_key_values(taker) == {b"a": b"1"}
     taker.close()
 
 
@@ -194,14 +201,14 @@ def test_an_unused_session_expires_by_the_clock_of_the_log(tmp_path: Path) -> No
     machine = open_machine(path)
     idle, busy = opened(machine), opened(machine)
     advance(machine, SESSION_TTL_MS - 1)
-    (answer,) = apply(machine, numbered(put(b"a"), busy, 1))
+    (answer,) = apply(machine, with_session_number(put(b"a"), busy, 1))
     assert answer.header.revision == 2
 
     advance(machine, SESSION_TTL_MS)
     machine.close()
     machine = open_machine(path)
 
-    gone, there = apply(machine, numbered(put(b"b"), idle, 1), numbered(put(b"b"), busy, 2))
+    gone, there = apply(machine, with_session_number(put(b"b"), idle, 1), with_session_number(put(b"b"), busy, 2))
     assert isinstance(gone, SessionExpired)
     assert there.header.revision == 3
     machine.close()
@@ -221,9 +228,11 @@ def test_a_clock_entry_for_sessions_expires_no_lease(tmp_path: Path) -> None:
 def test_two_clients_that_use_one_session_get_an_error(tmp_path: Path) -> None:
     machine = open_machine(tmp_path)
     session = opened(machine)
-    apply(machine, numbered(put(b"a", b"1"), session, 1), numbered(delete(b"a"), session, 2))
+    apply(machine, with_session_number(put(b"a", b"1"), session, 1), with_session_number(delete(b"a"), session, 2))
 
-    answers = apply(machine, numbered(put(b"a", b"other"), session, 1), numbered(delete(b"b"), session, 2))
+    answers = apply(
+        machine, with_session_number(put(b"a", b"other"), session, 1), with_session_number(delete(b"b"), session, 2)
+    )
 
     assert [message(answer) for answer in answers] == [SESSION_SHARED, SESSION_SHARED]
     machine.close()
@@ -245,8 +254,10 @@ def test_a_client_that_acknowledges_no_responses_is_refused_alone(
     machine = open_machine(tmp_path)
     greedy, modest = opened(machine), opened(machine)
 
-    *_, refused = apply(machine, *(numbered(put(b"a", b"%d" % n), greedy, n) for n in (1, 2, 3)))
-    fine, settled = apply(machine, numbered(put(b"b"), modest, 1), numbered(put(b"a"), greedy, 3, settled_below=2))
+    *_, refused = apply(machine, *(with_session_number(put(b"a", b"%d" % n), greedy, n) for n in (1, 2, 3)))
+    fine, settled = apply(
+        machine, with_session_number(put(b"b"), modest, 1), with_session_number(put(b"a"), greedy, 3, settled_below=2)
+    )
 
     assert message(refused) == SESSION_FULL
     assert (fine.header.revision, settled.header.revision) == (4, 5)
@@ -261,8 +272,8 @@ def test_the_stored_responses_of_a_session_are_limited_in_bytes(
     session = opened(machine)
     apply(machine, put(b"a", b"x" * 1000))
 
-    first, refused = apply(machine, *(numbered(put(b"a", b"v", prev_kv=True), session, n) for n in (1, 2)))
-    (settled,) = apply(machine, numbered(put(b"a", b"v", prev_kv=True), session, 2, settled_below=2))
+    first, refused = apply(machine, *(with_session_number(put(b"a", b"v", prev_kv=True), session, n) for n in (1, 2)))
+    (settled,) = apply(machine, with_session_number(put(b"a", b"v", prev_kv=True), session, 2, settled_below=2))
 
     assert first.prev_kv.value == b"x" * 1000
     assert message(refused) == SESSION_FULL
@@ -290,7 +301,7 @@ def test_sessions_that_expire_together_are_unknown_at_once_and_removed_in_slices
     advance(machine, SESSION_TTL_MS)
     alive = opened(machine)
 
-    answers = apply(machine, *(numbered(put(b"a"), session, 1) for session in (*expired, alive)))
+    answers = apply(machine, *(with_session_number(put(b"a"), session, 1) for session in (*expired, alive)))
     slices = 0
     while not machine.commit_due():
         machine.upkeep.before_job()
@@ -300,7 +311,7 @@ def test_sessions_that_expire_together_are_unknown_at_once_and_removed_in_slices
 
     assert [isinstance(answer, SessionExpired) for answer in answers] == 35 * [True] + [False]
     assert slices == 4
-    (still,) = apply(machine, numbered(put(b"b"), alive, 2))
+    (still,) = apply(machine, with_session_number(put(b"b"), alive, 2))
     assert still.header.revision == 3
     machine.close()
 
@@ -315,7 +326,7 @@ def test_a_commit_removes_every_session_that_has_expired(tmp_path: Path) -> None
     machine = crash_and_reopen(machine, tmp_path)
 
     assert not machine.clock.has_sessions
-    (answer,) = apply(machine, numbered(put(b"a"), expired, 1))
+    (answer,) = apply(machine, with_session_number(put(b"a"), expired, 1))
     assert isinstance(answer, SessionExpired)
     machine.close()
 
@@ -325,7 +336,7 @@ def write_in(held: Sessions, session_id: int | RequestError, *, now_ms: int) -> 
     session = held.used(session_id, now_ms)
     assert session is not None
     answer = rpc.PutResponse(header=rpc.ResponseHeader(revision=2))
-    held.keep(session, numbered(put(b"a"), session_id, 1), answer)
+    held.keep(session, with_session_number(put(b"a"), session_id, 1), answer)
 
 
 def test_new_sessions_over_the_limit_replace_the_oldest_unused_ones(
@@ -366,8 +377,10 @@ def test_restarted_nodes_replace_the_same_sessions_as_the_others(monkeypatch: py
 
 def test_a_session_record_survives_encoding_and_damage_is_detected() -> None:
     session = Session(5, 3)
-    session.keep(numbered(put(b"a"), 1, 4), rpc.PutResponse(header=rpc.ResponseHeader(revision=12)), room=100)
-    session.keep(numbered(delete(b"a"), 1, 3), rpc.DeleteRangeResponse(deleted=2), room=100)
+    session.keep(
+        with_session_number(put(b"a"), 1, 4), rpc.PutResponse(header=rpc.ResponseHeader(revision=12)), room=100
+    )
+    session.keep(with_session_number(delete(b"a"), 1, 3), rpc.DeleteRangeResponse(deleted=2), room=100)
 
     assert Session.decode(session.encode()).encode() == session.encode()
     with pytest.raises(CorruptionError):
@@ -386,7 +399,7 @@ def test_a_response_too_large_to_store_is_returned_once(tmp_path: Path) -> None:
     machine = open_machine(tmp_path)
     session = opened(machine)
     apply(machine, put(b"a", b"x" * sessions.KEPT_ANSWER_BYTES_MAX))
-    write = numbered(gets(b"a"), session, 1)
+    write = with_session_number(gets(b"a"), session, 1)
 
     (first,) = apply(machine, write)
     revision = machine.revision
@@ -406,7 +419,7 @@ def test_in_old_entries_new_responses_are_not_stored_beyond_the_limit(
     machine = open_machine(tmp_path)
     one, two = opened(machine), opened(machine)
     apply(machine, put(b"a", b"x" * 2_000))
-    kept, unkept = numbered(gets(b"a"), one, 1), numbered(gets(b"a"), two, 1)
+    kept, unkept = with_session_number(gets(b"a"), one, 1), with_session_number(gets(b"a"), two, 1)
     first = apply(machine, kept, unkept)
 
     machine.commit()
@@ -415,8 +428,8 @@ def test_in_old_entries_new_responses_are_not_stored_beyond_the_limit(
 
     assert again[0] == first[0]
     assert message(again[1]) == ANSWER_NOT_KEPT
-    apply(machine, numbered(put(b"b"), one, 2, settled_below=2))
-    later = numbered(gets(b"a"), two, 2)
+    apply(machine, with_session_number(put(b"b"), one, 2, settled_below=2))
+    later = with_session_number(gets(b"a"), two, 2)
     assert apply(machine, later) == apply(machine, later), "what was settled made room"
     machine.close()
 
@@ -432,7 +445,13 @@ def test_stored_responses_are_equal_on_all_nodes(tmp_path: Path, monkeypatch: py
     for machine in (answering, other):
         session = opened(machine)
         apply(machine, put(b"a", b"x" * 2_000))
-    commands = [gets(b"a"), numbered(gets(b"a"), session, 1), gets(b"a"), put(b"b"), numbered(gets(b"a"), session, 2)]
+    commands = [
+        gets(b"a"),
+        with_session_number(gets(b"a"), session, 1),
+        gets(b"a"),
+        put(b"b"),
+        with_session_number(gets(b"a"), session, 2),
+    ]
 
     answers = apply(answering, *commands)
     other.apply([batch(other.applied_index + 1, *commands, origin=9)])
@@ -441,7 +460,7 @@ def test_stored_responses_are_equal_on_all_nodes(tmp_path: Path, monkeypatch: py
     assert too_large == [False, False, True, False, True]
     assert (answering.revision, answering.hash_kv()) == (other.revision, other.hash_kv())
     for sequence in (1, 2):
-        again = numbered(gets(b"a"), session, sequence)
+        again = with_session_number(gets(b"a"), session, sequence)
         assert str(apply(answering, again)) == str(apply(other, again))
     answering.close()
     other.close()
@@ -456,7 +475,7 @@ def test_large_responses_of_one_session_leave_room_for_another_in_the_same_entry
     apply(machine, store_pb2.Command(raise_version=version), put(b"large", b"x" * 4_000), put(b"small"))
     one, two = opened(machine), opened(machine)
 
-    answers = apply(machine, numbered(gets(b"large"), one, 1), numbered(gets(b"small"), two, 1))
+    answers = apply(machine, with_session_number(gets(b"large"), one, 1), with_session_number(gets(b"small"), two, 1))
 
     assert [isinstance(answer, RequestError) for answer in answers] == [True, version < OWN_ANSWERS]
     machine.close()
@@ -476,7 +495,7 @@ def small(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[StateMach
 def run_script(machine: StateMachine, *commands: store_pb2.Command) -> store_pb2.Command:
     """Apply writes in a new session that never settles them, and return the last one."""
     session = opened(machine)
-    apply(machine, *(numbered(command, session, number) for number, command in enumerate(commands, 1)))
+    apply(machine, *(with_session_number(command, session, number) for number, command in enumerate(commands, 1)))
     return commands[-1]
 
 
@@ -497,7 +516,7 @@ def test_the_oldest_large_responses_give_way_and_their_writes_are_not_applied_ag
 
 
 def test_large_responses_give_way_within_one_entry(small: StateMachine) -> None:
-    writes = [numbered(gets(b"large"), opened(small), 1) for _ in range(30)]
+    writes = [with_session_number(gets(b"large"), opened(small), 1) for _ in range(30)]
 
     answers = apply(small, *writes, *writes)
 
@@ -510,7 +529,10 @@ def test_settled_responses_displace_no_others(small: StateMachine) -> None:
 
     for number in range(1, 500, 5):
         commands = [gets(b"large"), put(b"a"), put(b"b"), delete(b"a"), delete(b"b")]
-        apply(small, *(numbered(one, busy, number + at, settled_below=number) for at, one in enumerate(commands)))
+        apply(
+            small,
+            *(with_session_number(one, busy, number + at, settled_below=number) for at, one in enumerate(commands)),
+        )
 
     assert repeat_all(small, [old]) == [""]
 
@@ -531,7 +553,7 @@ def test_a_flood_of_sessions_displaces_no_older_one_with_few_results(small: Stat
 
     for _ in range(20 if write_count else 300):
         session = opened(small)
-        apply(small, *(numbered(put(b"a"), session, number + 1) for number in range(write_count)), put(b"b"))
+        apply(small, *(with_session_number(put(b"a"), session, number + 1) for number in range(write_count)), put(b"b"))
 
     assert len(small.records.sessions) < (20 if write_count else 200)
     assert repeat_all(small, [old]) == [""]

@@ -22,8 +22,8 @@ from raftkv.state.machine.plain_puts import PutResponses
 from raftkv.state.mvcc import commands as mvcc_commands
 from raftkv.state.mvcc import reading
 from raftkv.state.mvcc.work_limit import WorkLimit
-from tests.state.machine.support import US, apply, batch, delete, open_machine, put
-from tests.state.machine.test_plain_puts import numbered
+from tests.state.machine.support import OWN_PROPOSER, apply, batch, delete, open_machine, put
+from tests.state.machine.test_plain_puts import with_session_number
 
 
 def without_short_ways(patch):
@@ -43,7 +43,9 @@ def random_batch(rng, sessions, sequences):
         command = put(b"%d" % rng.randrange(20), value, lease=rng.choice([0, 1, 2]) if rng.random() < odd else lease)
         if owner := rng.choice([0, 99, *sessions]) if rng.random() < odd else session:
             sequence = max(0, next(sequences) - (rng.randrange(30) if rng.random() < odd else 0))
-            numbered(command, owner, sequence, max(0, sequence - rng.randrange(-1, 60)) if rng.random() < 0.2 else 0)
+            with_session_number(
+                command, owner, sequence, max(0, sequence - rng.randrange(-1, 60)) if rng.random() < 0.2 else 0
+            )
         commands.append(command)
     return commands
 
@@ -84,10 +86,10 @@ def test_short_ways_change_no_response_and_no_hash(tmp_path, monkeypatch, seed):
             entry = batch(index, *random_batch(rng, sessions, sequences), *(() if index % 4 else other_commands(rng)))
             key = random_key(rng)
             read = random_txn(rng, [{"request_range": {"key": key, "revision": rng.choice([0, short.revision])}}])
-            (applied,) = short.apply([entry], wanted=US)
+            (applied,) = short.apply([entry], wanted=OWN_PROPOSER)
             with monkeypatch.context() as patch:
                 without_short_ways(patch)
-                (expected,) = general.apply([entry], wanted=US)
+                (expected,) = general.apply([entry], wanted=OWN_PROPOSER)
                 found = [general.range_bytes(rpc.RangeRequest(key=key)), b"".join(general.txn_slices(Txn(read)))]
 
             assert comparable(applied.answers) == comparable(expected.answers)
@@ -110,7 +112,7 @@ def test_a_lone_compare_and_put_has_the_effect_of_a_planned_txn(tmp_path, monkey
         for _ in range(300):
             command = other_commands(rng)[1]
             if rng.random() < 0.2:
-                numbered(command, session, rng.randrange(1, 30), 0)
+                with_session_number(command, session, rng.randrange(1, 30), 0)
             answers = apply(short, command)
             with monkeypatch.context() as patch:
                 without_short_ways(patch)

@@ -18,7 +18,15 @@ from raftkv.state.machine.members import after_entries
 from raftkv.state.machine.skipping import EntryError, Skips, original_checksum
 from raftkv.state.mvcc.store import Store
 from raftkv.transport.events import Received
-from tests.state.machine.support import BOOTSTRAP, US, batch, crash_and_reopen, everything, open_machine, put
+from tests.state.machine.support import (
+    BOOTSTRAP,
+    OWN_PROPOSER,
+    all_key_values,
+    batch,
+    crash_and_reopen,
+    open_machine,
+    put,
+)
 
 BAD = Entry(2, 1, EntryKind.COMMANDS, b"\xff\xff")
 LOG = [batch(1, put(b"a")), BAD, batch(3, put(b"b"))]
@@ -34,11 +42,11 @@ def machine(tmp_path):
 
 def apply_on_loop(machine, entries):
     machine.lend()
-    machine.apply_small(entries, US)
+    machine.apply_small(entries, OWN_PROPOSER)
 
 
 def read_backlog(_machine, entries):
-    backlog = Backlog(0, US)
+    backlog = Backlog(0, OWN_PROPOSER)
     for entry in entries:
         backlog.add(entry)
 
@@ -90,7 +98,7 @@ def test_a_state_keeps_its_skipped_entries_across_a_restart(tmp_path):
     machine.commit()
 
     with closing(crash_and_reopen(machine, tmp_path)) as machine:
-        assert everything(machine).keys() == {b"a", b"b"}
+        assert all_key_values(machine).keys() == {b"a", b"b"}
         for flag in ("", NAME):
             assert Skips.parse(flag).for_state(machine.applied_index, machine.records.skipped) == Skips.parse(NAME)
 

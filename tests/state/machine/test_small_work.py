@@ -32,19 +32,19 @@ from raftkv.state.mvcc.large_values import LARGE_BYTES
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 from raftkv.version import CLUSTER_VERSION
 from tests.state.machine.support import (
-    US,
+    OWN_PROPOSER,
+    all_key_values,
     apply,
     batch,
     compact,
     crash_and_reopen,
     delete,
-    everything,
     get,
     open_machine,
     put,
     replay,
 )
-from tests.state.machine.test_plain_puts import numbered
+from tests.state.machine.test_plain_puts import with_session_number
 from tests.state.machine.test_short_ways import comparable, other_commands, random_key
 
 Command = store_pb2.Command
@@ -102,7 +102,7 @@ def committing(machine):
 
 def is_small(machine, *commands):
     """Ask the member that answers. An advance of the clock has no answer."""
-    wanted = None if any(command.HasField("clock_advance") for command in commands) else US
+    wanted = None if any(command.HasField("clock_advance") for command in commands) else OWN_PROPOSER
     machine.lend()
     return machine.apply_small([batch(machine.applied_index + 1, *commands)], wanted)[0] == 1
 
@@ -241,7 +241,7 @@ def test_the_deletion_of_a_short_range_is_small_work_only_without_leases(machine
 
 def small_answers(machine, *commands):
     machine.lend()
-    _, (applied,), _ = machine.apply_small([batch(machine.applied_index + 1, *commands)], US)
+    _, (applied,), _ = machine.apply_small([batch(machine.applied_index + 1, *commands)], OWN_PROPOSER)
     machine.take_back()
     return applied.answers
 
@@ -334,7 +334,7 @@ def test_a_snapshot_contains_a_repeated_batch_that_was_small_work(machine, tmp_p
     repeated = batch(machine.applied_index + 1, put(b"old", b"2"), sequence=machine.applied_index)
     machine.commit()
     machine.lend()
-    assert machine.apply_small([repeated], US)[0] == 1
+    assert machine.apply_small([repeated], OWN_PROPOSER)[0] == 1
     machine.take_back()
 
     meta = machine.prepare_snapshot()(tmp_path / "snapshot")
@@ -350,7 +350,7 @@ def test_a_full_disk_loses_no_entry_that_was_applied_inside_the_commit(machine, 
         assert is_small(machine, put(b"new", lease=1))
 
     machine.commit()
-    assert everything(machine) == {b"old": b"1", b"new": b"v"}
+    assert all_key_values(machine) == {b"old": b"1", b"new": b"v"}
     assert machine.durable_index == machine.applied_index
 
 
@@ -363,7 +363,7 @@ def test_a_commit_is_repeated_each_time_that_the_disk_was_briefly_full(machine, 
             assert is_small(machine, put(key))
 
         assert machine.durable_index == machine.applied_index
-    assert everything(machine) == {b"old": b"b", b"a": b"v", b"b": b"v"}
+    assert all_key_values(machine) == {b"old": b"b", b"a": b"v", b"b": b"v"}
 
 
 def test_small_work_that_fills_the_map_is_left_to_the_owner(tmp_path):
@@ -376,7 +376,7 @@ def test_small_work_that_fills_the_map_is_left_to_the_owner(tmp_path):
         machine.take_back()
 
         apply(machine, put(b"last"))
-        assert len(everything(machine)) == count + 1 > 10
+        assert len(all_key_values(machine)) == count + 1 > 10
 
 
 def random_command(rng, sessions, sequence, *, is_calm, long_key):
@@ -401,7 +401,7 @@ def random_command(rng, sessions, sequence, *, is_calm, long_key):
     ]
     command = rng.choice(calm if is_calm else others)
     if rng.random() < 0.3:
-        numbered(command, rng.choice(sessions), max(0, sequence - rng.choice([0, 0, 0, 3])), 0)
+        with_session_number(command, rng.choice(sessions), max(0, sequence - rng.choice([0, 0, 0, 3])), 0)
     return command
 
 
@@ -448,7 +448,7 @@ def test_small_work_changes_no_response_no_event_and_no_stored_data(tmp_path, mo
             commands += [delete(*sorted(random_key(rng) for _ in "ab")), put(random_key(rng), prev_kv=True)] * 4
         clocks = [command for command in commands if command.HasField("clock_advance")]
         log.append(entry := batch(index, *(clocks[:1] or commands)))
-        wanted = None if clocks else US
+        wanted = None if clocks else OWN_PROPOSER
         small.lend()
         done, batches, _ = small.apply_small([entry], wanted)
         inside += done and small.committing_index is not None
@@ -501,9 +501,9 @@ def test_a_txn_is_decoded_once_where_it_is_applied(machine, monkeypatch, range_e
 @pytest.mark.parametrize(
     ("operation", "wanted", "session", "count"),
     [
-        ({"request_put": {"key": b"old"}}, US, 0, 1),
+        ({"request_put": {"key": b"old"}}, OWN_PROPOSER, 0, 1),
         ({"request_range": {"key": b"old"}}, None, 0, 1),
-        ({"request_range": {"key": b"old"}}, US, 0, 0),
+        ({"request_range": {"key": b"old"}}, OWN_PROPOSER, 0, 0),
         ({"request_range": {"key": b"old"}}, None, 1, 0),
         ({"request_put": {"key": b"old", "ignore_value": True}}, None, 0, 0),
     ],

@@ -19,7 +19,7 @@ from raftkv.errors import CorruptionError
 from raftkv.raft.types import Membership, SnapshotMeta
 from raftkv.state.machine import Bootstrap, StateMachine, read_seal, verify_snapshot
 from raftkv.state.machine.snapshot import INCOMING_FILE, stage
-from tests.state.machine.support import BOOTSTRAP, apply, compact, delete, everything, get, open_machine, put
+from tests.state.machine.support import BOOTSTRAP, all_key_values, apply, compact, delete, get, open_machine, put
 from tests.support import WAIT_S
 
 
@@ -44,7 +44,7 @@ def test_a_snapshot_contains_the_whole_state(tmp_path: Path) -> None:
     assert (other.applied_index, other.durable_index, other.revision) == (51, 51, machine.revision)
     assert other.hash_kv() == machine.hash_kv()
     assert other.compact_revision == 30
-    assert everything(other, 40) == everything(machine, 40)
+    assert all_key_values(other, 40) == all_key_values(machine, 40)
     assert not (tmp_path / "snapshot").exists()
     for one in (machine, other):
         apply(one, put(b"next"))
@@ -90,7 +90,7 @@ def test_the_database_map_grows_only_after_a_snapshot_has_ended(tmp_path: Path) 
 
     filler.join()
     assert verify_snapshot(tmp_path / "snapshot").meta.index == 1
-    assert len(everything(machine)) == 41
+    assert len(all_key_values(machine)) == 41
     machine.close()
 
 
@@ -129,7 +129,7 @@ def test_a_truncated_snapshot_is_refused_and_the_old_state_stays(tmp_path: Path,
     with pytest.raises(CorruptionError):
         other.install(tmp_path / "snapshot", meta)
 
-    assert everything(other) == {b"mine": b"v"}
+    assert all_key_values(other) == {b"mine": b"v"}
     apply(other, put(b"more"))
     machine.close()
     other.close()
@@ -158,7 +158,7 @@ def test_a_snapshot_that_was_damaged_after_its_verification_is_refused(tmp_path:
     with pytest.raises(CorruptionError, match="digest"):
         other.install(tmp_path / "snapshot", meta, is_verified=True)
 
-    assert everything(other) == {b"mine": b"v"}
+    assert all_key_values(other) == {b"mine": b"v"}
     machine.close()
     other.close()
 
@@ -201,7 +201,7 @@ def test_a_crash_before_the_new_state_is_renamed_keeps_the_old_one(tmp_path: Pat
     stage(tmp_path / "snapshot", tmp_path / "two", read_seal(tmp_path / "snapshot"))
     other = open_machine(tmp_path / "two")
 
-    assert everything(other) == {b"mine": b"v"}
+    assert all_key_values(other) == {b"mine": b"v"}
     assert not (tmp_path / "two" / INCOMING_FILE).exists()
     machine.close()
     other.close()
@@ -280,7 +280,7 @@ def test_a_snapshot_can_be_installed_while_another_process_reads_the_state(
     for number in range(commits):
         apply(machine, put(b"k%d" % number))
         machine.commit()
-    wanted = everything(machine)
+    wanted = all_key_values(machine)
 
     with open_elsewhere(tmp_path / "one"):
         if how == "defragment":
@@ -288,10 +288,10 @@ def test_a_snapshot_can_be_installed_while_another_process_reads_the_state(
         else:
             meta = machine.prepare_snapshot()(tmp_path / "snapshot")
             machine.install(tmp_path / "snapshot", meta)
-        assert everything(machine) == wanted
+        assert all_key_values(machine) == wanted
         apply(machine, put(b"later"))
         machine.close()
 
         machine = open_machine(tmp_path / "one")
-        assert everything(machine) == wanted | {b"later": b"v"}
+        assert all_key_values(machine) == wanted | {b"later": b"v"}
         machine.close()

@@ -29,14 +29,14 @@ from tests.state.lease.support import grant
 from tests.state.machine.support import (
     BOOTSTRAP,
     CLUSTER,
-    US,
+    OWN_PROPOSER,
     Clock,
+    all_key_values,
     apply,
     batch,
     compact,
     crash_and_reopen,
     delete,
-    everything,
     get,
     open_machine,
     put,
@@ -159,10 +159,10 @@ def test_responses_are_made_only_for_batches_of_this_node(tmp_path: Path) -> Non
         batch(5, put(b"d"), origin=2, sequence=9),
     ]
 
-    answered = machine.apply(entries, wanted=US)
+    answered = machine.apply(entries, wanted=OWN_PROPOSER)
 
     assert [(one.sequence, len(one.answers)) for one in answered] == [(1, 1)]
-    assert set(everything(machine)) == {b"a", b"b", b"c", b"d"}
+    assert set(all_key_values(machine)) == {b"a", b"b", b"c", b"d"}
     machine.close()
 
 
@@ -206,7 +206,7 @@ def test_replaying_the_log_restores_what_a_crash_lost(tmp_path: Path) -> None:
     machine = crash_and_reopen(machine, tmp_path)
 
     assert (machine.applied_index, machine.durable_index, machine.revision) == (5, 5, 11)
-    assert b"k6" not in everything(machine)
+    assert b"k6" not in all_key_values(machine)
     machine.apply(entries[5:])
     assert machine.hash_kv() == expected
     machine.close()
@@ -365,7 +365,7 @@ def test_operations_of_a_txn_share_a_revision_and_see_each_other(tmp_path: Path)
     assert answer.responses[1].response_range.kvs[0].mod_revision == 2
     assert answer.responses[2].response_delete_range.deleted == 1
     assert answer.header.revision == machine.revision == 2
-    assert set(everything(machine)) == {b"b"}
+    assert set(all_key_values(machine)) == {b"b"}
     machine.close()
 
 

@@ -24,8 +24,8 @@ from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc import meta
 from raftkv.version import LONG_KEYS
 from tests.growth.cost import lines_run
-from tests.state.auth.support import BOTH, READ, change, grant, switching_on, user_with
-from tests.state.machine.support import US, apply, batch, crash_and_reopen, open_machine, put
+from tests.state.auth.support import READ, READ_WRITE, change, changes_adding_user, changes_enabling_auth, grant
+from tests.state.machine.support import OWN_PROPOSER, apply, batch, crash_and_reopen, open_machine, put
 from tests.state.machine.test_small_work import committing, raise_version
 
 Command = store_pb2.Command
@@ -39,7 +39,7 @@ def auth(*changes: store_pb2.AuthChange) -> list[store_pb2.Command]:
 def machine(tmp_path: Path) -> Iterator[StateMachine]:
     """Has the users root, and bob with all permissions for keys that begin with `bob/`."""
     made = open_machine(tmp_path / "state")
-    answers = apply(made, *auth(*user_with("bob", (b"bob/", b"bob0", BOTH)), *switching_on()))
+    answers = apply(made, *auth(*changes_adding_user("bob", (b"bob/", b"bob0", READ_WRITE)), *changes_enabling_auth()))
     assert not any(isinstance(answer, RequestError) for answer in answers), answers
     yield made
     made.close(commit=False)
@@ -73,7 +73,7 @@ def test_each_command_of_a_batch_has_the_permissions_of_its_own_caller(machine: 
     payload.callers.add(is_node=True, commands=1)
     entry = type(entry)(entry.index, entry.term, entry.kind, payload.SerializeToString())
 
-    (answered,) = machine.apply([entry], wanted=US)
+    (answered,) = machine.apply([entry], wanted=OWN_PROPOSER)
 
     put_it = rpc.PutResponse
     assert kinds(answered.answers) == [put_it, put_it, Unauthenticated, put_it, InvalidArgument]
@@ -176,7 +176,7 @@ def test_puts_during_a_commit_respect_permissions(machine: StateMachine) -> None
     machine.begin_commit()
     machine.lend()
 
-    _, batches, _ = machine.apply_small(entries, US)
+    _, batches, _ = machine.apply_small(entries, OWN_PROPOSER)
 
     assert kinds([one.answers[0] for one in batches]) == [rpc.PutResponse, PermissionDenied, rpc.PutResponse]
     machine.write_commit()
@@ -192,7 +192,7 @@ def test_a_lease_with_keys_of_others_is_protected_during_a_commit(machine: State
     entries = [batch(machine.applied_index + n, put(b"bob/1", lease=n), caller=bob) for n in (1, 2)]
 
     with committing(machine):
-        _, batches, _ = machine.apply_small(entries, US)
+        _, batches, _ = machine.apply_small(entries, OWN_PROPOSER)
 
     assert kinds([one.answers[0] for one in batches]) == [rpc.PutResponse, PermissionDenied]
 
@@ -232,7 +232,7 @@ def test_a_token_ends_with_its_user_its_password_or_authentication(tmp_path: Pat
     )
     for number, end in enumerate(ends):
         machine = open_machine(tmp_path / str(number))
-        apply(machine, *auth(*user_with("bob"), *switching_on()))
+        apply(machine, *auth(*changes_adding_user("bob"), *changes_enabling_auth()))
         assert not isinstance(signed_in(machine, "t"), RequestError)
         machine.commit()
         machine = crash_and_reopen(machine, tmp_path / str(number))
@@ -246,7 +246,7 @@ def test_a_token_ends_with_its_user_its_password_or_authentication(tmp_path: Pat
 
 def test_a_revoked_token_stays_revoked_and_the_other_ones_of_its_user_stay_valid(tmp_path: Path) -> None:
     machine = open_machine(tmp_path)
-    apply(machine, *auth(*user_with("bob"), *switching_on()))
+    apply(machine, *auth(*changes_adding_user("bob"), *changes_enabling_auth()))
     signed_in(machine, "ended")
     signed_in(machine, "other")
     machine.commit()

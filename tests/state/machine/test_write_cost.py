@@ -22,7 +22,7 @@ from raftkv.state.mvcc.validate import check_command
 from raftkv.version import LONG_KEYS
 from tests.small_limits import SIZES, small_limits
 from tests.state.lease.support import grant, revoke
-from tests.state.machine.support import US, apply, batch, delete, open_machine, put
+from tests.state.machine.support import OWN_PROPOSER, apply, batch, delete, open_machine, put
 from tests.state.machine.test_small_work import raise_version
 from tests.versions.programs.random_log import Requests
 
@@ -207,9 +207,9 @@ def test_estimates_between_steps_and_during_commits_change_no_result(tmp_path, s
 
         for number in range(80):
             entry = batch(plain.applied_index + 1, *draw_commands(requests, 4))
-            for _ in looking.apply_in_steps([entry], wanted=US):
+            for _ in looking.apply_in_steps([entry], wanted=OWN_PROPOSER):
                 look()
-            plain.apply([entry], wanted=US)
+            plain.apply([entry], wanted=OWN_PROPOSER)
             if number % 2 == 0:
                 looking.begin_commit()
             if looking.committing_index is not None:

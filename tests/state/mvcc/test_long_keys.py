@@ -21,7 +21,7 @@ from raftkv.state.mvcc.selection import select_slices
 from raftkv.state.mvcc.store import Store
 from raftkv.version import LONG_KEYS
 from tests.state.lease.support import grant, revoke
-from tests.state.machine.support import apply, compact, delete, everything, get, open_machine, put
+from tests.state.machine.support import all_key_values, apply, compact, delete, get, open_machine, put
 
 LONG = b"long/" + b"k" * 600
 
@@ -119,7 +119,7 @@ def test_long_keys_are_deleted_with_their_lease(tmp_path: Path) -> None:
     assert machine.leases.time_to_live(rpc.LeaseTimeToLiveRequest(ID=7, keys=True)).keys == [LONG, b"z"]
     apply(machine, revoke(7))
 
-    assert list(everything(machine)) == [LONG + b"2"]
+    assert list(all_key_values(machine)) == [LONG + b"2"]
     machine.close()
 
 
@@ -153,7 +153,7 @@ def test_snapshots_contain_long_keys(tmp_path: Path, size: int) -> None:
     assert get(other, b"k" * size) == b"1"
     assert other.hash_kv() == machine.hash_kv()
     apply(other, put(b"k" * size + b"2", b"2"))
-    assert len(everything(other)) == 2
+    assert len(all_key_values(other)) == 2
     machine.close()
     other.close()
 
@@ -172,7 +172,7 @@ def test_a_range_is_deleted_as_if_each_of_its_keys_were(tmp_path: Path) -> None:
         leases = (0, 5, 6, 7)
         apply(machine, *(grant(lease) for lease in leases[1:]), put(b"other", lease=6))
         apply(machine, *(put(key, lease=leases[place * 4 // len(keys)]) for place, key in enumerate(keys)))
-        everything(machine)
+        all_key_values(machine)
 
         apply(machine, deletion)
 
@@ -180,7 +180,7 @@ def test_a_range_is_deleted_as_if_each_of_its_keys_were(tmp_path: Path) -> None:
             list(machine.leases.time_to_live(rpc.LeaseTimeToLiveRequest(ID=lease, keys=True)).keys)
             for lease in leases[1:]
         ]
-        states.append((machine.hash_kv(), everything(machine), held))
+        states.append((machine.hash_kv(), all_key_values(machine), held))
         machine.close()
         open_with_long_keys(tmp_path / name).close()  # It is checked from end to end.
 
