@@ -106,7 +106,7 @@ class Waiter(Protocol):
     def set_exception(self, exception: BaseException, /) -> None: ...
 
 
-SIGNALS_S: Final = 0.5
+SIGNAL_CHECK_INTERVAL_S: Final = 0.5
 """Interval at which a waiting thread checks for signals. The handler of a signal that arrives just before the main
 thread starts to wait would otherwise run only after the response.
 """

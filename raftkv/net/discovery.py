@@ -1,6 +1,6 @@
 """Decides which endpoints a client learns from its cluster's member list, without I/O.
 
-The Python client (`client/transport/member_follower.py`) and long commands (`caller_discovery.py`) read the list. A
+The Python client (`client/transport/member_follower.py`) and long-running commands (`caller_discovery.py`) read the list. A
 learned address can get a new owner, and no user has chosen it. So on each connection, its server must report the
 client's cluster ID before it gets a password, a token or a request. Another cluster there is never accepted as a
 restore of the client's cluster (see `same_cluster.py`). The same holds for a given endpoint whose member was removed,
@@ -69,8 +69,13 @@ def further_endpoints(members: Iterable[rpc_pb2.Member], given: Sequence[str]) -
         for endpoint in _parsed(member.clientURLs):
             target = target_of(endpoint)
             is_reachable = not (target.path or has_wildcard(f"http://{target.authority}"))
-            is_meant = is_on_this_host or not is_loopback(target.host)
-            if is_reachable and is_meant and (target.is_secure or not needs_tls) and endpoint not in given:
+            is_reachable_from_here = is_on_this_host or not is_loopback(target.host)
+            if (
+                is_reachable
+                and is_reachable_from_here
+                and (target.is_secure or not needs_tls)
+                and endpoint not in given
+            ):
                 found.append(endpoint)
     return tuple(dict.fromkeys(found))[:LEARNED_MAX]
 

@@ -38,12 +38,12 @@ class Differs:
     """The peer has another history.
 
     Attributes:
-        has_twin: whether the peer is connected to another process with this member's ID, although this one is no clone
+        has_clone: whether the peer is connected to another process with this member's ID, although this one is no clone
             (`raftkv.transport.clones`).
         other_leaderless_s: time for which the peer is known to have had no leader.
     """
 
-    has_twin: bool = False
+    has_clone: bool = False
     other_leaderless_s: float = 0.0
 
 
@@ -172,7 +172,7 @@ def _continue(facts: Facts) -> Verdict:
 def _if_it_differs(facts: Facts, report: Differs) -> Verdict:
     own, other = facts.own, facts.other
     is_other_electing = other.voters > 1 and not other.is_serving and report.other_leaderless_s <= LEADERLESS_MAX_S
-    if report.has_twin or (_may_be_quorum(facts) and _is_quorum(other)) or (_is_quorum(own) and is_other_electing):
+    if report.has_clone or (_may_be_quorum(facts) and _is_quorum(other)) or (_is_quorum(own) and is_other_electing):
         return Verdict.CONTINUE
     if is_ahead(other, own):
         return Verdict.STOP_FOR_GOOD

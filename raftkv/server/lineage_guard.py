@@ -259,7 +259,7 @@ class LineageGuard:
         verdict = self._decide(summary, Removes(is_survivor))
         return None if verdict is Verdict.CONTINUE else Removed(source, is_final=verdict is Verdict.STOP_FOR_GOOD)
 
-    def diverged(self, peer: NodeId, summary: peer_pb2.Claim, why: str, *, has_twin: bool = False) -> None:
+    def diverged(self, peer: NodeId, summary: peer_pb2.Claim, why: str, *, has_clone: bool = False) -> None:
         self._refusals[peer] = report_pb2.Refusal(member=peer, reason=why, has_diverged=True)
         now = asyncio.get_running_loop().time()
         self._diverged[peer] = math.inf if summary.is_serving else min(now, self._diverged.get(peer, now))
@@ -267,7 +267,7 @@ class LineageGuard:
         self._require_log()
         urls, listened = self._own_urls(), self._listened_urls
         report = Differs(
-            has_twin=has_twin and (not urls.isdisjoint(listened) or awaits_name(urls, listened)),
+            has_clone=has_clone and (not urls.isdisjoint(listened) or awaits_name(urls, listened)),
             other_leaderless_s=max(0.0, now - self._diverged[peer]),
         )
         self._differ(self._node.name_of(peer), why, self._decide(summary, report, why))

@@ -47,7 +47,7 @@ log = logging.getLogger("raftkv.transport")
 
 ANSWER_S: Final = 10.0
 """Time for an answer from the member's address."""
-DOUBT_S: Final = 0.5
+CLONE_CHECK_S: Final = 0.5
 """The same time for a caller that listens at this address, and the time for an open stream to show signs of life."""
 MOVED_AFTER_S: Final = 5.0
 """Longer than a restart of the member, and than the time in which another peer tells a clone what it is."""
@@ -87,7 +87,7 @@ class CloneCheck:
             return
         listens_there = not set(link.peer.urls).isdisjoint(hello.place.peer_urls)
         is_moved_pod = awaits_name(link.peer.urls, hello.place.peer_urls)
-        timeout_s = DOUBT_S if listens_there or is_moved_pod else ANSWER_S
+        timeout_s = CLONE_CHECK_S if listens_there or is_moved_pod else ANSWER_S
         answer = await ask_member(link, hello.cluster_id, self._tls, timeout_s, founder_of(hello.claim))
         if answer is not None and answer.run_id == hello.run_id:
             return
@@ -154,7 +154,7 @@ async def _is_alive(link: PeerLink) -> bool:
         return False
     signs = stream.connection.signs_of_life
     stream.ping()
-    await asyncio.wait([stream.ended], timeout=DOUBT_S)
+    await asyncio.wait([stream.ended], timeout=CLONE_CHECK_S)
     return not stream.ended.done() and stream.connection.signs_of_life != signs
 
 

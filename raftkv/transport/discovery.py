@@ -16,7 +16,7 @@ shows whether the node was removed in the meantime.
 Anyone who can connect to the peer port can call these methods. If an unverified caller sends a newer table, the node
 asks its known members for their tables. It uses the unverified table only while some known member is not connected. It
 accepts a report of its own removal only from a known member that it has asked. A forwarded change counts as a
-member's only if it has the ID of that member's data.
+member's only if it has the ID of that member's data directory.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from raftkv.net.listeners.rpc import Rpc
 from raftkv.net.listeners.tls import Tls
 from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
 from raftkv.raft.types import NodeId
-from raftkv.transport.clones import DOUBT_S, ask_member
+from raftkv.transport.clones import CLONE_CHECK_S, ask_member
 from raftkv.transport.dialing import ClientContext
 from raftkv.transport.events import Removed
 from raftkv.transport.failure_detection import is_refused
@@ -284,9 +284,9 @@ class Discovery:
         self._histories.met(roster)
         why = self._histories.conflict(roster.claim)
         is_foreign = bool(why) or is_stranger(roster.claim, founder_of(self._histories.summary(is_short=True)))
-        is_called = roster.sender == link.node
+        is_expected_peer = roster.sender == link.node
         is_survivor = _is_survivor(roster, self._own(), link)
-        if is_foreign and not (is_called or is_survivor):  # A stale name has led to another installation.
+        if is_foreign and not (is_expected_peer or is_survivor):  # A stale name has led to another installation.
             return
         if roster.to_clone and not is_foreign:
             self._histories.cloned(link.name)
@@ -298,11 +298,11 @@ class Discovery:
         elif why:
             # A removed member stops by itself, and a node with another ID is not this peer.
             if link.node not in self.removed and link.node not in roster.table.removed:
-                self._histories.diverged(link.node, roster.claim, why, has_twin=roster.to_clone)
+                self._histories.diverged(link.node, roster.claim, why, has_clone=roster.to_clone)
         else:
             if not link.is_connected:
                 self._histories.answered(link.node, roster.claim)
-                if is_called and not roster.to_clone:
+                if is_expected_peer and not roster.to_clone:
                     self._on_answer(link)
             if self._is_newer(roster) and (self._newer is None or roster.index > self._newer.index):
                 self._newer = roster
@@ -342,7 +342,7 @@ class Discovery:
 
     async def _answer_second_run(self, link: PeerLink, theirs: peer_pb2.Roster) -> peer_pb2.Roster:
         """Answer a caller while another run of its member is connected. The caller's table is not used."""
-        found = await ask_member(link, self._own().cluster_id, self._tls, DOUBT_S, founder_of(theirs.claim))
+        found = await ask_member(link, self._own().cluster_id, self._tls, CLONE_CHECK_S, founder_of(theirs.claim))
         roster = self._with_summary()
         roster.to_clone = found is not None and found.run_id != theirs.run_id
         return roster
@@ -372,10 +372,10 @@ def _is_survivor(theirs: peer_pb2.Roster, own: peer_pb2.Roster, link: PeerLink) 
     """
     members = {one.ID for one in own.table.members}
     kept = members & {one.ID for one in theirs.table.members}
-    is_called = theirs.sender == link.node
+    is_expected_peer = theirs.sender == link.node
     has_same_url = not _urls_of(theirs, theirs.sender).isdisjoint(_urls_of(own, link.node))
     has_taken_place = has_same_url and link.node in theirs.table.removed
-    is_forced = (is_called or has_taken_place) and kept <= {link.node}
+    is_forced = (is_expected_peer or has_taken_place) and kept <= {link.node}
     # The peer's last log summary is not stored. Otherwise, a survivor with an older volume would count as a copy for ever.
     contradicts_peer = link.summary is not None and lacks_commit(
         LogSummary.of(theirs.claim), LogSummary.of(link.summary)

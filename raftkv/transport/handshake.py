@@ -77,8 +77,8 @@ class Histories(Protocol):
     def answered(self, peer: NodeId, summary: peer_pb2.Claim) -> None:
         """Report that a verified peer with this member's history has answered a request, but is not connected."""
 
-    def diverged(self, peer: NodeId, summary: peer_pb2.Claim, why: str, *, has_twin: bool = False) -> None:
-        """Report that a verified peer has another history. `has_twin`: it has reached another run of this member."""
+    def diverged(self, peer: NodeId, summary: peer_pb2.Claim, why: str, *, has_clone: bool = False) -> None:
+        """Report that a verified peer has another history. `has_clone`: it has reached another run of this member."""
 
     def met(self, roster: peer_pb2.Roster) -> None:
         """Report the member table of any caller or peer with this cluster's ID, which might serve another history."""

@@ -158,7 +158,7 @@ def test_the_first_values_of_a_mirror_are_no_change(kv, prefix):
 
 @pytest.mark.long
 def test_a_mirror_starts_although_its_codec_takes_longer_than_the_timeout(node, prefix, monkeypatch):
-    monkeypatch.setattr(loop_calls, "SIGNALS_S", 0.05)
+    monkeypatch.setattr(loop_calls, "SIGNAL_CHECK_INTERVAL_S", 0.05)
     with raftkv.connect(node) as kv:
         kv.put(prefix + "rule", "x")
 

@@ -91,7 +91,7 @@ CASES = {
     # Two sites with a tie-breaker
     "both halves have taken over": (meet(side(1), peer(1)), Differs(), FOR_GOOD),
     "only this half has written": (meet(side(1), peer(1, writes=False)), Differs(), CONTINUE),
-    "one half, and a copy of the pair": (meet(side(1), peer(2)), Differs(has_twin=True), CONTINUE),
+    "one half, and a copy of the pair": (meet(side(1), peer(2)), Differs(has_clone=True), CONTINUE),
     "a former only voter, and its grown cluster": (meet(side(1), peer()), Differs(), FOR_GOOD),
     "the grown cluster": (meet(side(), peer(1)), Differs(), CONTINUE),
     "the other half calls": (meet(side(1), peer(1)), Misses(is_only_voter=True), FOR_GOOD),

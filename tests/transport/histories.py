@@ -42,7 +42,7 @@ class OneHistory:
     def answered(self, peer: int, summary: peer_pb2.Claim) -> None:
         pass
 
-    def diverged(self, peer: int, summary: peer_pb2.Claim, why: str, *, has_twin: bool = False) -> None:
+    def diverged(self, peer: int, summary: peer_pb2.Claim, why: str, *, has_clone: bool = False) -> None:
         self.has_diverged.append(peer)
 
     def met(self, roster: peer_pb2.Roster) -> None:

@@ -124,8 +124,10 @@ def import_(
         counts.created += len(work)
         counts.leave_out_work(len(move.lacking) - len(work))
         summary = str(counts)
-        if move.doubtful_count:
-            summary += f"; --with-jobs adds up to {move.doubtful_count:,} of them, but they might have run already"
+        if move.maybe_unfinished_count:
+            summary += (
+                f"; --with-jobs adds up to {move.maybe_unfinished_count:,} of them, but they might have run already"
+            )
         if dry_run and is_json:
             print_with_differences(json.dumps(asdict(counts)), changes)
         elif dry_run:
@@ -134,9 +136,9 @@ def import_(
         else:
             undo = _write(settings, writer, changes, work)
             _report(writer, counts, summary, undo, is_json=is_json)
-            if move.doubtful_count:
+            if move.maybe_unfinished_count:
                 raise Failure(
-                    f"left out {counted(move.doubtful_count, 'key')} of jobs or schedules that might not have run; "
+                    f"left out {counted(move.maybe_unfinished_count, 'key')} of jobs or schedules that might not have run; "
                     "add them with --with-jobs, or confirm this with --without-jobs"
                 )
 

@@ -64,13 +64,13 @@ class Move:
     Attributes:
         lacking: the keys that the store lacks, each with its job or schedule.
         unchanged_count: number of the keys that the store has with the same value.
-        doubtful_count: number of the keys left out whose work might not have run yet. --with-jobs would write them.
+        maybe_unfinished_count: number of the keys left out whose work might not have run yet. --with-jobs would write them.
     """
 
     def __init__(self) -> None:
         self.lacking: dict[bytes, Work] = {}
         self.unchanged_count = 0
-        self.doubtful_count = 0
+        self.maybe_unfinished_count = 0
         self._past = _Past()
         self._first: Work | None = None
         self._schedules: dict[Work, bytes] = {}
@@ -111,7 +111,7 @@ class Move:
             chosen = {work for work in possible if past.deleted_at.get(work, 0) <= past.arrived_at}
         else:
             chosen = set()
-        self.doubtful_count = sum(work in possible and work not in chosen for work in self.lacking.values())
+        self.maybe_unfinished_count = sum(work in possible and work not in chosen for work in self.lacking.values())
         return {key: work for key, work in self.lacking.items() if work in chosen}
 
     def finished_and_present(self, kv: Client, caller: Caller, wanted: set[Work]) -> tuple[set[Work], set[Work]]:

@@ -107,8 +107,8 @@ def _source(file: TextIO, file_format: str, size: int, progress: Progress, *, is
         raise BadInput(error.line, error.reason + likely_cause(text, error.line)) from None
     if not roots:
         return Source(())
-    is_document = is_forced and len(roots) == 1 and records.is_record(roots[0])
-    dump = None if is_document else records.rows_of_dump(roots, namespaces)
+    is_plain_json = is_forced and len(roots) == 1 and records.is_record(roots[0])
+    dump = None if is_plain_json else records.rows_of_dump(roots, namespaces)
     return (
         Source(documents.rows_of(roots[0]))
         if dump is None
@@ -163,7 +163,7 @@ def _is_line_of_export(line: str) -> bool:
 def _rows_of_folder(folder: bytes, path: bytes, above: tuple[bytes, ...], progress: Progress) -> Iterator[Row]:
     """Yield the files at any depth. Links are followed, as a mounted ConfigMap of Kubernetes needs.
 
-    Hidden folders are skipped. Hidden files have no value, so they count as left out.
+    Hidden folders are skipped. Hidden files have no value, so the import reports them as skipped.
     """
     real = os.path.realpath(folder)
     if real in above:

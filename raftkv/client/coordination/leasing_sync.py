@@ -20,7 +20,7 @@ from raftkv.client.callbacks import for_thread
 from raftkv.client.coordination.lease_validity import RENEWALS_PER_TTL, LossEvent
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.limits import checked_timeout, checked_wait_limit
-from raftkv.client.operation import SIGNALS_S
+from raftkv.client.operation import SIGNAL_CHECK_INTERVAL_S
 from raftkv.client.threads.blocks import if_interrupted, interrupt_safe_exit
 from raftkv.client.threads.check_monkeypatching import refuse_pickling
 from raftkv.client.threads.forwarding import forwarded_property, on_loop, with_docstring_of
@@ -50,7 +50,7 @@ class LeaseLostEvent(LossEvent):
                 if end is not None and left <= 0:
                     break
                 with suppress(Empty):
-                    gone.get(timeout=min(max(left, _GRAIN_S), SIGNALS_S))
+                    gone.get(timeout=min(max(left, _GRAIN_S), SIGNAL_CHECK_INTERVAL_S))
         finally:
             validity.ignore(wake)
         return validity.is_over
@@ -79,13 +79,13 @@ class Lease:
         renewals_per_ttl: int = RENEWALS_PER_TTL,
     ) -> None:
         """Arguments are those of `AsyncLease`."""
-        told = in_a_thread(on_lost, self)
+        threaded_on_lost = in_a_thread(on_lost, self)
         self._runner = runner
         self._inner = AsyncLease(
             runner,
             ttl,
             timeout=timeout,
-            on_lost=told,
+            on_lost=threaded_on_lost,
             renew=renew,
             revoke_on_close=revoke_on_close,
             renewals_per_ttl=renewals_per_ttl,

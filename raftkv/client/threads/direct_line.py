@@ -22,7 +22,7 @@ from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
-from raftkv.client.operation import OPEN_SESSION, SIGNALS_S, Operation, ThreadWaiter, batch_request
+from raftkv.client.operation import OPEN_SESSION, SIGNAL_CHECK_INTERVAL_S, Operation, ThreadWaiter, batch_request
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.batch_stream import Answer, answer_in, failure_of_stream, numbered
 from raftkv.client.transport.connection import Connection
@@ -252,7 +252,7 @@ class DirectLine:
         while True:
             if has_received:
                 leave_at = connection.silence.leave_at(sent_at=sent_at, deadline=deadline, received_at=now, size=size)
-            has_received = channel.exchange(min(deadline, leave_at, now + SIGNALS_S))
+            has_received = channel.exchange(min(deadline, leave_at, now + SIGNAL_CHECK_INTERVAL_S))
             if stream.is_readable:
                 return _read(stream, connection)
             now = time.monotonic()

@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import CancelledError
 from typing import Any, Final, Generic, TypeVar
 
-from raftkv.client.operation import SIGNALS_S, ThreadWaiter
+from raftkv.client.operation import SIGNAL_CHECK_INTERVAL_S, ThreadWaiter
 from raftkv.client.threads.client_loop import ClientLoop
 from raftkv.client.transport.engine import Engine
 from raftkv.errors import Cancelled, DeadlineExceeded, Outcome
@@ -18,7 +18,7 @@ from raftkv.errors import Cancelled, DeadlineExceeded, Outcome
 T = TypeVar("T")
 
 BLOCKED_WAITS: Final = 2
-"""Waits of `SIGNALS_S` after which a silent event loop counts as blocked. A pause of the whole process ends only one."""
+"""Waits of `SIGNAL_CHECK_INTERVAL_S` after which a silent event loop counts as blocked. A pause of the whole process ends only one."""
 
 
 class LoopBlocked(DeadlineExceeded):
@@ -28,7 +28,7 @@ class LoopBlocked(DeadlineExceeded):
 def result_of(waiter: ThreadWaiter, loop: asyncio.AbstractEventLoop | None, deadline: float) -> Any:
     """Sleep until the event loop has set a result. After the deadline, wait only while the loop responds."""
     unanswered: list[None] = []
-    while not waiter.sleep(SIGNALS_S):
+    while not waiter.sleep(SIGNAL_CHECK_INTERVAL_S):
         if loop is not None and loop.is_closed() and not waiter.done():
             raise Cancelled("the call began before a fork, and belongs to the parent process", outcome=Outcome.UNKNOWN)
         if len(unanswered) >= BLOCKED_WAITS:

@@ -7,7 +7,7 @@ Each member measures its *wait*, which is the longest of these times, whatever t
 - since a write to its disk began, or since its process has had almost no CPU time.
 
 The leader reports its own wait. A follower is impaired if it waits for `TOLERATED_WAIT_S`, and `WAIT_RATIO` times as long as
-the leader. If all members are slow, or the quorum needs this follower, the leader waits as well, and nobody refuses. A
+the leader. If all members are slow, or the quorum needs this follower, the leader waits as well, and no member refuses requests. A
 leader is not impaired.
 
 Without CPU time, a member counts few ticks, and would notice very late that it is cut off. It is therefore impaired

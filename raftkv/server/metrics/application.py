@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T", "QueueSummary", "StoredSchedule")
 
-NAMED_MAX: Final = 100
+LABELLED_MAX: Final = 100
 """Maximum number of queues, and of schedules, that have their own label."""
 LABEL_CHARACTERS_MAX: Final = 200
 STATES: Final = ("waiting", "running", "delayed", "failed")
@@ -90,7 +90,7 @@ class ApplicationCollector(Collector):
         self._node = sources.node
         self._inventory = inventory
         self._reads = OwnReads(sources.node)
-        self._named_max = NAMED_MAX if sources.config.metrics_names else 0
+        self._named_max = LABELLED_MAX if sources.config.metrics_names else 0
         self._running_times = RunningTimes(self._reads)
         self._paced = Paced(self._read)
         self._survey: Survey | None = None

@@ -75,7 +75,7 @@ def plain_puts(batch: Batch, data: bytes) -> PlainPuts | None:
     if not commands or not commands[0].HasField("put"):
         return None
     has_many_small = len(commands) >= MANY_COMMANDS and len(data) <= len(commands) * COLUMNS_COMMAND_BYTES_MAX
-    # In another encoding, a command might repeat a field or end as another kind, even if the size is the same.
+    # In a non-canonical encoding, a field might repeat, or a later one of the oneof might replace the put, at the same size.
     if has_many_small and batch.SerializeToString() == data:
         columns = store_pb2.CommandColumns.FromString(data).commands
         if len(columns.put.key) != len(commands):

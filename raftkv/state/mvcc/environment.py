@@ -43,7 +43,7 @@ from raftkv.errors import TOO_MANY_REQUESTS, CorruptionError, DiskFullError, Res
 from raftkv.state.mvcc.indexing import check_and_index
 from raftkv.state.mvcc.large_values import LargeValues
 from raftkv.state.mvcc.lmdb_file import fetch
-from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, bytes_of, lmdb_errors
+from raftkv.state.mvcc.lmdb_library import LMDB_0_9_OPTIONS, READERS_MAX, bytes_of, lmdb_errors
 from raftkv.state.mvcc.memory_index import LongKeyDatabases, MemoryIndex
 from raftkv.state.mvcc.memory_maps import exclude_from_core_dumps, round_up, spare_bytes
 from raftkv.state.mvcc.read_ahead import LONG_READ_RECORDS, NO_READ_AHEAD, ReadAhead
@@ -498,7 +498,7 @@ def _open(path: Path, map_bytes: int) -> lmdb.Environment:
             metasync=True,
             writemap=False,
             readahead=False,
-            **LMDB_09,
+            **LMDB_0_9_OPTIONS,
         )
         with env.begin() as txn:
             lock_matches = txn.id() == env.info()["last_txnid"]

@@ -22,7 +22,7 @@ import lmdb
 from raftkv.errors import StorageError
 from raftkv.state.mvcc.checking import check_state
 from raftkv.state.mvcc.lmdb_file import PageFile, Pair
-from raftkv.state.mvcc.lmdb_library import LMDB_09, lmdb_errors
+from raftkv.state.mvcc.lmdb_library import LMDB_0_9_OPTIONS, lmdb_errors
 from raftkv.state.mvcc.memory_index import MemoryIndex
 from raftkv.state.mvcc.page_groups import Checksums, Groups
 from raftkv.state.mvcc.schema import COUNTERS, COUNTERS_KEY, REVISION, REVISION_BYTES
@@ -108,7 +108,7 @@ def _correct(memory: MemoryIndex, path: Path, unchanged: Groups, opened: lmdb.En
 
 
 def _open_to_read(path: Path) -> lmdb.Environment:
-    return lmdb.open(str(path), subdir=False, readonly=True, lock=False, readahead=False, max_dbs=2, **LMDB_09)
+    return lmdb.open(str(path), subdir=False, readonly=True, lock=False, readahead=False, max_dbs=2, **LMDB_0_9_OPTIONS)
 
 
 def _remove_compacted(memory: MemoryIndex, env: lmdb.Environment, count: int) -> None:

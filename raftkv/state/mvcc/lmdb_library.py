@@ -19,7 +19,7 @@ from raftkv.system.disk import NO_SPACE
 
 READERS_MAX = 126
 """Size of LMDB's reader table, which cannot grow. Every open read transaction needs a slot in this table."""
-LMDB_09: dict[str, Any] = {"lib_version": 0} if int(lmdb.__version__.split(".")[0]) >= 3 else {}
+LMDB_0_9_OPTIONS: dict[str, Any] = {"lib_version": 0} if int(lmdb.__version__.split(".")[0]) >= 3 else {}
 """Option of `lmdb.open` for the file format of LMDB 0.9, which `lmdb_file` reads. py-lmdb 3 can also write 1.0."""
 
 _SPACE_TEXTS = tuple(os.strerror(number) for number in NO_SPACE)

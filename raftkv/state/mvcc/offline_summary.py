@@ -13,7 +13,7 @@ from raftkv.errors import CorruptionError
 from raftkv.state.mvcc.hashing import Databases, hash_view
 from raftkv.state.mvcc.indexing import check_and_index
 from raftkv.state.mvcc.lmdb_file import PageFile
-from raftkv.state.mvcc.lmdb_library import LMDB_09, lmdb_errors
+from raftkv.state.mvcc.lmdb_library import LMDB_0_9_OPTIONS, lmdb_errors
 from raftkv.state.mvcc.schema import COUNTERS, COUNTERS_KEY, VERSION, unseal
 
 
@@ -60,7 +60,7 @@ def summarize(path: Path) -> Summary:
             create=False,
             max_dbs=8,
             map_size=path.stat().st_size,
-            **LMDB_09,
+            **LMDB_0_9_OPTIONS,
         ) as env,
     ):
         try:
@@ -68,7 +68,9 @@ def summarize(path: Path) -> Summary:
             with suppress(lmdb.NotFoundError):
                 long_index = env.open_db(b"long_index", create=False, dupsort=True)
             databases = Databases(
-                env.open_db(b"index", create=False, dupsort=True), env.open_db(b"revisions", create=False), long_index
+                env.open_db(b"index", create=False, dupsort=True),
+                env.open_db(b"revisions", create=False),
+                long_index,
             )
             meta = env.open_db(b"meta", create=False)
         except lmdb.NotFoundError as error:

@@ -16,7 +16,7 @@ import raftkv
 from raftkv.client.scheduling.periods import RunState
 from raftkv.client.scheduling.registry import PREFIX, Registration
 from raftkv.server.inventory import NAMES_MAX
-from raftkv.server.metrics.application import NAMED_MAX
+from raftkv.server.metrics.application import LABELLED_MAX
 from tests.server.gateway.http import Http
 from tests.server.metrics.test_metrics import samples_of, value
 from tests.server.process import servers_in
@@ -115,7 +115,7 @@ def test_the_number_of_series_is_bounded_and_a_truncation_is_reported(tmp_path: 
         wait_for(lambda: series(http, "raftkv_queue_jobs"))
 
         failed = {queue: count for (queue, state), count in series(http, "raftkv_queue_jobs").items() if count}
-        assert (len(failed), sum(failed.values())) == (NAMED_MAX + 1, NAMES_MAX)
+        assert (len(failed), sum(failed.values())) == (LABELLED_MAX + 1, NAMES_MAX)
         assert series(http, "raftkv_application_truncated") == {("queues",): 1, ("schedules",): 0}
 
 
@@ -136,15 +136,15 @@ def test_an_empty_queue_keeps_its_series_even_if_no_scrape_has_seen_a_job(tmp_pa
 
 def test_empty_queues_give_their_labels_to_queues_with_jobs(tmp_path):
     with node(tmp_path, "--metrics-names") as (kv, http):
-        kv.put_many({f"old{number}/failed/a": "" for number in range(NAMED_MAX)})
-        kv.put_many({f"old{number}/failed.notes/a": "{}" for number in range(NAMED_MAX)})
-        wait_for(lambda: len(series(http, "raftkv_queue_oldest_waiting_seconds")) == NAMED_MAX + 1)
+        kv.put_many({f"old{number}/failed/a": "" for number in range(LABELLED_MAX)})
+        kv.put_many({f"old{number}/failed.notes/a": "{}" for number in range(LABELLED_MAX)})
+        wait_for(lambda: len(series(http, "raftkv_queue_oldest_waiting_seconds")) == LABELLED_MAX + 1)
 
         kv.delete(prefix="old")
         add_old_job(kv, "urgent")
 
         wait_for(lambda: ("urgent",) in series(http, "raftkv_queue_oldest_waiting_seconds"), timeout_s=3 * WAIT_S)
-        assert len(series(http, "raftkv_queue_oldest_waiting_seconds")) == NAMED_MAX + 1
+        assert len(series(http, "raftkv_queue_oldest_waiting_seconds")) == LABELLED_MAX + 1
 
 
 def test_the_running_time_of_a_job_grows_until_it_is_done(tmp_path):

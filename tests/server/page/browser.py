@@ -187,7 +187,7 @@ class Browser:
         found = self._devtools("Page.captureScreenshot", captureBeyondViewport=whole)
         path.write_bytes(base64.b64decode(found["data"]))
 
-    def complaints(self) -> list[str]:
+    def console_errors(self) -> list[str]:
         """Errors in the browser's log since the last call: failed scripts, and violations of the content security
         policy.
         """
@@ -196,7 +196,7 @@ class Browser:
     def reset(self) -> None:
         """Leave the page, and then forget its complaints. An open page keeps dialling a node that has ended."""
         self.go("about:blank")
-        self.complaints()
+        self.console_errors()
 
     def _devtools(self, command: str, **parameters: Any) -> Any:
         return self._call("goog/cdp/execute", {"cmd": command, "params": parameters})

@@ -141,7 +141,7 @@ def test_the_page_shows_the_application_as_text_on_a_phone_and_retries_a_job(kv:
     fail_job(kv, f"queue{name}", name)
     add_schedule(kv, f"schedule{name}")
     page.resize(390, 2000)
-    page.complaints()
+    page.console_errors()
 
     with kv.lock(f"lock{name}"), kv.lease(600) as lease:
         kv.put(f"lock{name}/{lease.id:x}", "", lease=lease)
@@ -163,7 +163,7 @@ def test_the_page_shows_the_application_as_text_on_a_phone_and_retries_a_job(kv:
 
     page.resize(1280, 900)
     assert kv.queue(f"queue{name}").counts() == {"waiting": 1, "running": 0, "delayed": 0, "failed": 0}
-    assert (width <= 390, injected, page.complaints()) == (True, 0, [])
+    assert (width <= 390, injected, page.console_errors()) == (True, 0, [])
 
 
 @in_browser

@@ -42,7 +42,7 @@ def visit(cluster, browser):
     browser.reset()
     yield lambda fragment: browser.go(f"http://{cluster.endpoint('n1')}/#{fragment}")
     browser.resize(1280, 900)
-    assert browser.complaints() == []
+    assert browser.console_errors() == []
 
 
 def confirm_by_keyboard(browser):

@@ -36,7 +36,7 @@ def visit(kv, browser):
     browser.reset()
     yield visit
     browser.resize(1280, 900)
-    assert browser.complaints() == []
+    assert browser.console_errors() == []
 
 
 def draft(browser):

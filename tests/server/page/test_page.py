@@ -62,7 +62,7 @@ def test_the_page_shows_the_leader_and_escapes_stored_text(
     assert len(keys) >= len(HOSTILE)
     assert browser.run("return document.querySelectorAll('#owned, main img, main script').length") == 0
     assert "owned" not in browser.run("return document.title")
-    assert browser.complaints() == []
+    assert browser.console_errors() == []
     for key in HOSTILE:
         kv.delete(key)
 

@@ -28,4 +28,4 @@ def test_the_page_groups_members_by_zone_also_while_one_is_down(browser, tmp_pat
         browser.see("tr.zone", "Zone a its loss would stop the cluster")
         rows = browser.texts("tr.zone b, #members .name")
         assert rows == ["Zone <i>c", "n3", "Zone a", "n1", "n4", "Zone b", "n2", "n5"]
-        assert browser.complaints() == []
+        assert browser.console_errors() == []
