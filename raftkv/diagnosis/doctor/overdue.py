@@ -35,6 +35,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
     if len(cluster.membership.voters) < 3 and not cluster.successors:
         return  # No failover to test, not even with a tie-breaker (`Cluster.successors`).
     drill = max((one.drill for one in reports), key=lambda one: one.at)
+    # A drill hits the leader or the zones. `other` is the last one of the other kind.
     failed = [one for one in (drill, drill.other) if one.at and not one.passed]
     for one in failed:
         fault, zone = fault_and_zone(one.summary)

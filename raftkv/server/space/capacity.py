@@ -86,7 +86,7 @@ class OwnProfile:
 
 
 class Capacity:
-    """The limits of the cluster, compared with this member's database at its last commit."""
+    """The limits of the cluster, compared with this member's database at its last LMDB commit."""
 
     def __init__(self, node: Node, machine: StateMachine, profiles: Profiles) -> None:
         self._node = node
@@ -100,7 +100,7 @@ class Capacity:
         limit.
         """
         self.expects_room = False
-        """Whether history may be compacted to make room for any write, and `SpaceKeeper` has not yet failed to do so."""
+        """Whether history may be compacted to make room for any write, and `keeper.SpaceKeeper` has not yet failed to do so."""
 
     @property
     def quota_bytes(self) -> int:

@@ -50,5 +50,6 @@ def unused_leases(store: Store, ids: range) -> tuple[list[int], range]:
     leases = store.leases
     read = list(islice(leases.ids_in(ids), SLICE_LEASES))
     endless = (lease.id for lease in map(leases.get, read) if lease is not None and lease.ttl_s >= ENDLESS_S)
+    # A lease lists keys that are too long for LMDB apart from the others.
     unused = [one for one in endless if leases.next_short_key(one, b"") is None and not leases.long_keys(one)]
     return unused, range(read[-1] + 1 if read else ids.stop, ids.stop)
