@@ -17,6 +17,7 @@ from raftkv.node import Node
 from raftkv.server import Server
 from raftkv.startup import node_process
 from raftkv.state.machine.skipping import EntryError
+from raftkv.storage import fingerprint
 from tests.sim.infrastructure.network import HostProcess, Network
 
 if TYPE_CHECKING:
@@ -38,6 +39,16 @@ class Disks:
         copy = self.empty()
         if disk.exists():
             shutil.copytree(disk, copy, copy_function=_copy_sparse)
+        return copy
+
+    def after_crash(self, disk: Path) -> Path:
+        """Return the same disk in another directory. It keeps the fingerprint, so the node does not take it for a copy."""
+        copy = self.copy(disk)
+        original, copied, aside = disk / fingerprint.DIRECTORY, copy / fingerprint.DIRECTORY, copy / "aside"
+        if original.exists():
+            original.rename(aside)
+            copied.rename(original)
+            aside.rename(copied)
         return copy
 
 
@@ -148,7 +159,7 @@ class Host:
         """End the node at once. Its process continues on the old directory, only to close its files."""
         self._cancel_restart()
         if (program := self.program) is not None:
-            self.disk = self._disks.copy(self.disk)
+            self.disk = self._disks.after_crash(self.disk)
             self._ended(program, is_silent=is_silent)
             program.run(program.on_signal or program.task.cancel)
 
