@@ -147,7 +147,7 @@ def a_changed_header_keeps_its_earlier_value(plant: Planter) -> None:
     plant(CallHeaders, "varied", stale)
 
 
-@bug(0, tier=7, seed=18)
+@bug(0, tier=7, seed=3)
 def the_previous_values_of_a_deletion_in_a_txn_need_no_right(plant: Planter) -> None:
     add = Txn._add_deletion
 
