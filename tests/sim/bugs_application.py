@@ -208,7 +208,7 @@ def a_put_without_a_lease_leaves_the_key_on_its_old_one(plant: Planter) -> None:
     plant(Store, "put", attaching)
 
 
-@bug(0, tier=7, seed=20)
+@bug(0, tier=7, seed=0)
 def a_search_serves_a_cohort_with_further_ranges(plant: Planter) -> None:
     plant(cohorts, "_is_served", lambda group, search: search is None or not search.ranges.isdisjoint(group.ranges))
 

@@ -50,7 +50,7 @@ def a_client_waits_long_for_a_silent_member(plant: Planter) -> None:
     plant(Silence, "leave_at", lambda self, **call: leave_at(self, **call) + 5.0)
 
 
-@bug(0, tier=7, seed=3)
+@bug(0, tier=7, seed=0)
 def the_pauses_between_dials_grow_without_a_limit(plant: Planter) -> None:
     plant(endpoint, "PAUSE_MAX_S", math.inf)
 

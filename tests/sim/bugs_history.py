@@ -18,7 +18,7 @@ from raftkv.transport import discovery
 from tests.sim.planting import Planter, bug, nothing
 
 
-@bug(63, tier=3, seed=55, is_rare=True)
+@bug(63, tier=3, seed=57, is_rare=True)
 def all_leaders_have_the_same_mark(plant: Planter) -> None:
     plant(server, "mark_data", lambda _: lineage.mark_data(1))
 
@@ -94,7 +94,7 @@ def a_peer_with_another_history_fails_an_assertion(plant: Planter) -> None:
     plant(LineageGuard, "diverged", diverged)
 
 
-@bug(67, tier=3, seed=16)
+@bug(67, tier=3, seed=28)
 def the_only_voter_elects_itself_at_once(plant: Planter) -> None:
     plant(server, "must_wait", lambda *_: False)
 
