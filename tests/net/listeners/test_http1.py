@@ -447,3 +447,21 @@ async def test_an_unexpected_exception_is_logged_and_answered_with_http_500(capl
             assert not (await port.told(get("/late"))).endswith(b"0\r\n\r\n")
 
     assert [record.getMessage() for record in caplog.records] == ["GET /", "GET /silent", "GET /late"]
+
+
+@pytest.mark.parametrize("is_waiting", [True, False], ids=["the handler waits", "the handler has not begun"])
+async def test_a_connection_that_is_evicted_just_after_a_part_of_its_body_has_arrived_ends(is_waiting) -> None:
+    """The handler runs before the connection's end cancels it, and finds the receive buffer empty."""
+    head = b"POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\n"
+    async with served(echo) as port, port.client() as (reader, _):
+        await port.told(get("/accepted-later", LAST))  # By now, the server has accepted the first connection.
+        connection = port.connections[0]
+        connection.data_received(head)
+        if is_waiting:
+            await asyncio.sleep(0)
+
+        connection.data_received(b"a part")
+        connection.evict()
+
+        assert await reader.read() == b""
+        await eventually(connection.closed.done)
