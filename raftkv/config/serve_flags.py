@@ -426,7 +426,7 @@ GENERAL: Final = (
     ServeFlag(
         "--config-file",
         "FILE",
-        "YAML file with the flags; all other flags and environment variables are then ignored.",
+        "YAML file with the flags; other flags and environment variables are then ignored, except --insecure.",
         default="",
     ),
 )

@@ -7,7 +7,8 @@
 
 The command line takes precedence over `$RAFTKV_*`, and `$RAFTKV_*` over `$ETCD_*`. As in etcd, a node with a
 configuration file ignores all three, and logs what it has ignored. It does not start if it would ignore a *protection*:
-a security setting, such as a TLS flag (`raftkv.cli.serve.protection`).
+a security setting, such as a TLS flag (`raftkv.cli.serve.protection`). Only `--insecure` also counts beside a file that
+does not set it. The image sets it to false for every file, and etcd's files do not have it.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from raftkv.errors import ConfigError
 
 PREFIXES = ("RAFTKV_", "ETCD_")
 CONFIG_FILE = "--config-file"
+INSECURE = "--insecure"
 
 _OTHERS = re.compile(
     r"(RAFTKV|ETCD)_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP)(_(PROTO|PORT|ADDR))?)?)"
@@ -108,18 +110,20 @@ def gather(arguments: Sequence[str], options: Mapping[str, click.Option], enviro
     file = next((one for one in reversed(given) if one.name == CONFIG_FILE and one.value), None) or next(
         (one for one in variables if one.name == CONFIG_FILE), None
     )
+    said = {options[one.name] for one in given}
+    without_file = given + [one for one in variables if options[one.name] not in said]
     if file is None:
-        said = {options[one.name] for one in given}
-        return Words(given + [one for one in variables if options[one.name] not in said], others, notes)
+        return Words(without_file, others, notes)
     in_file, notes_on_file = from_file(file, options)
     if lost := first_lost(given + variables, in_file):
         raise ConfigError(f"{lost.called}: would be ignored, because {file.value} replaces all flags; set it there")
-    beside = [one.where or one.name for one in given + variables if one.name != CONFIG_FILE]
+    kept = {INSECURE} - {one.name for one in in_file}
+    beside = [one.where or one.name for one in given + variables if one.name not in {CONFIG_FILE, *kept}]
     if beside:
         notes_on_file.append(
             f"{file.value} replaces all other flags and variables, as in etcd; ignored: {', '.join(beside)}"
         )
-    return Words(in_file, others, notes + notes_on_file)
+    return Words(in_file + [one for one in without_file if one.name in kept], others, notes + notes_on_file)
 
 
 def from_command_line(arguments: Sequence[str], options: Mapping[str, click.Option]) -> tuple[list[Given], list[str]]:

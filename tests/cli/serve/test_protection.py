@@ -109,6 +109,27 @@ def test_a_protection_that_a_config_file_would_lose_stops_the_start(content: str
         configured(f"--config-file=f.yml {beside}")
 
 
+@pytest.mark.parametrize(
+    ("content", "beside", "variable", "same_as"),
+    [
+        ("", "", "false", "--insecure=false"),
+        ("", "--insecure=false", "", "--insecure=false"),
+        ("", "", "true", "--insecure"),
+        ("", "--insecure", "false", "--insecure"),
+        ("insecure: true", "", "false", "--insecure"),
+        ("insecure: false", "--insecure", "", "--insecure=false"),
+        ("", "", "", ""),
+    ],
+)
+def test_insecure_counts_beside_a_config_file_that_does_not_set_it(monkeypatch, content, beside, variable, same_as):
+    urls = "listen-client-urls", "http://192.0.2.1:2379"
+    expected = configured(f"--{'='.join(urls)} {same_as}")
+    Path("f.yml").write_text(f"{': '.join(urls)}\n{content}")
+    monkeypatch.setenv("ETCD_INSECURE", variable)
+
+    assert configured(f"--config-file=f.yml {beside}") == expected
+
+
 def test_a_config_file_still_replaces_other_flags_and_protections_that_it_has_itself() -> None:
     Path("f.yml").write_text("audit-log: kept\npeer-transport-security:\n  peer-client-cert-auth: false")
 
