@@ -94,7 +94,7 @@ def test_a_worker_with_a_secret_does_not_use_a_member_without_one(home, site):
 
 @pytest.mark.parametrize("is_rotation", [False, True])
 def test_a_restarted_application_gets_a_member_with_its_new_secret_although_the_old_one_lingers(
-    home, site, is_rotation
+    home, site, is_rotation, caplog
 ):
     with raftkv.member(home, linger=3, secret=site.secret_file if is_rotation else None) as kv:
         kv.put("a", "1")
@@ -102,6 +102,14 @@ def test_a_restarted_application_gets_a_member_with_its_new_secret_although_the_
 
     with raftkv.member(home, linger=0, secret=site.secret.with_successor().text) as kv:
         assert (lingering.alive, kv.get("a").text) == (False, "1")
+    assert "the secret differs" not in caplog.text
+
+
+def test_a_worker_warns_if_its_member_stays_with_an_older_secret(home, site, caplog):
+    rotated = site.secret.with_successor().text
+
+    with raftkv.member(home, linger=0, secret=site.secret_file), raftkv.member(home, linger=0, secret=rotated):
+        assert caplog.text.count("the secret differs") == 1
 
 
 def test_a_member_that_would_be_open_is_refused_at_the_call_and_a_running_one_stays(home):
