@@ -29,7 +29,8 @@ log = logging.getLogger("raftkv.server")
 
 REMEDY: Final = (
     "To close it, run `raftkv secret create FILE` once, and start every member with `--secret-file FILE` "
-    "(raftkv.member: secret=). In a network that you trust, --insecure (insecure=True) allows it"
+    "(raftkv.member: secret=), a majority together. For a rolling upgrade, or in a network that you trust, "
+    "--insecure (insecure=True) allows it"
 )
 
 

@@ -82,6 +82,16 @@ def test_an_open_cluster_moves_to_a_secret_while_its_clients_change_to_logins(si
         wait_for(lambda: not succeeded(lambda: kv.get("other")), "authentication")
 
 
+def test_a_member_that_gets_the_secret_alone_says_what_its_peers_lack(site):
+    first, *_ = site.add(3)
+    site.start_all()
+    first.stop()
+
+    first.start(site.initial_cluster, site.with_secret).wait("waiting for a leader")
+
+    assert "it does not use TLS, so it has neither --secret-file nor" in first.log
+
+
 def test_a_cluster_with_own_certificates_and_passwords_moves_and_an_emptied_member_still_returns(site):
     members, ca = site.add(3), Authority(site.directory / "ca")
     cert, key = ca.issue("node", hosts=["127.0.0.1"])
