@@ -39,8 +39,8 @@ def status(settings: Settings, data_dir: Path) -> None:
     """Show the history of the data in DIR, and of all data that was set aside there.
 
     Members with another founder or cluster ID belong to another cluster. In one cluster, the member whose last
-    write has the highest term, and then the highest index, has the latest data. After a crash, the revision lacks the
-    last second. From a read-only disk, the database is first copied to $TMPDIR.
+    write has the highest term, and then the highest index, has the latest data, unless only it was restored, forced
+    or started as a copy. After a crash, the revision lacks the last second. From a read-only disk, the database is first copied to $TMPDIR.
     """
     is_json = wants_json(settings)
 
@@ -140,6 +140,7 @@ def _described(data_dir: Path) -> dict[str, Any] | None:
         "index": found.summary.last_index,
         "last_write": found.last_write and dict(zip(("term", "index"), found.last_write, strict=True)),
         "revision": found.revision or None,
+        "restored_at": found.restored_at or None,
         "refused": refusal and str(refusal),
     }
 
@@ -148,6 +149,8 @@ def _lines(described: Any, reason: object = "") -> str:
     rows = {**(described or {"data": "none"}), "reason": reason}
     if write := rows.get("last_write"):
         rows["last_write"] = f"term {write['term']}, index {write['index']}"
+    if revision := rows.get("restored_at"):
+        rows["restored_at"] = f"revision {revision}: whatever its term, this data lacks the original's later writes"
     return "\n".join(
         f"  {name.replace('_', ' '):<12}{value}" for name, value in rows.items() if value not in (None, "")
     )

@@ -38,6 +38,7 @@ class StoredData:
         revision: the revision of the database, without the last writes in the log; 0 if the database is damaged.
         last_term: the term of the last entry in the log.
         last_write: term and index of the last entry that changes keys or users, committed or not; None if there is none.
+        restored_at: the revision at which the last restore, force or start from a copy began a new timeline; 0: none.
         recorded_urls: the peer URLs of the other members, from a file that survives damage of the database.
     """
 
@@ -47,6 +48,7 @@ class StoredData:
     revision: int = 0
     last_term: int = 0
     last_write: tuple[int, int] | None = None
+    restored_at: int = 0
     recorded_urls: PeerUrls = field(default_factory=dict)
 
     def other_peer_urls(self, own: Collection[str]) -> PeerUrls:
@@ -78,6 +80,7 @@ def read_stored_data(data_dir: Path) -> StoredData:
         with suppress(CorruptionError), _opened(data_dir / "state") as machine:
             lineage, write_index = machine.records.lineage, machine.records.write_index
             applied_index, found.members, found.revision = machine.applied_index, machine.members, machine.revision
+            found.restored_at = branches[-1].revision if (branches := machine.records.table.branches) else 0
             has_state = True
     log = _read_log(data_dir / "wal")
     commit_index = max(applied_index, log.base.index, min(log.hard_state.commit_index, log.last_index))

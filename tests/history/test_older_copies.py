@@ -81,6 +81,30 @@ def test_a_copy_that_has_only_won_an_election_does_not_have_the_last_write(hosts
     assert tuple(copied["last_write"].values()) < tuple(current["last_write"].values())
 
 
+def test_a_copy_of_the_only_voter_whose_leases_have_ended_yields_to_the_learner_with_the_last_write(hosts):
+    learner = ("--join", hosts.client_urls[1])
+    hosts.up(1, "--voters", "1")
+    hosts.up(2, *learner)
+    with raftkv.connect(hosts.client_urls[1]) as kv, kv.lease(5) as lease:
+        saved = kv.put("service", "", lease=lease).revision
+        copy = hosts.copy(1)
+        hosts.put(1, "stock", "99")
+        assert hosts.get(2, "stock") == "99"
+        hosts.stop(2)
+        hosts.crash(1)
+        hosts.replace_disk(1, copy)
+        hosts.up(1, "--voters", "1")
+        wait_for(lambda: hosts.get(1, "service") is None)
+
+    hosts.start(2, *learner)
+
+    assert "different histories" in hosts.nodes[1].refusal()
+    hosts.stop(2)
+    copied, current = (hosts.json("data", "status", "--data-dir", hosts.disk(number))["data"] for number in (1, 2))
+    assert tuple(copied["last_write"].values()) < tuple(current["last_write"].values())
+    assert (copied["restored_at"], current["restored_at"], current["refused"]) == (saved, None, None)
+
+
 def test_a_member_does_not_start_with_the_disk_of_another_member(hosts):
     hosts.up((1, 2, 3), *hosts.three)
     hosts.stop(1)

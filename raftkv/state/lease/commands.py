@@ -67,8 +67,8 @@ def renew(store: Store, request: rpc_pb2.LeaseKeepAliveRequest) -> rpc_pb2.Lease
     """Renew a lease, so that its full TTL starts again. If the lease does not exist, the response has a TTL of 0."""
     leases = store.leases
     ttl_s = leases.ttl_of(request.ID)
-    # A lease that `end_renewals` has ended after a restore keeps its deadline, because its holder needs time to stop.
-    if ttl_s is not None and not (ttl_s == 0 and store.gaps.all):
+    # Such a lease keeps its deadline, because its holder needs time to stop.
+    if ttl_s is not None and not _has_lost_renewals(store, ttl_s):
         leases.renew(Lease(request.ID, ttl_s, _deadline_ms(leases.clock_ms, ttl_s)))
         store.mark_dirty()
     return rpc_pb2.LeaseKeepAliveResponse(header=_header(store), ID=request.ID, TTL=ttl_s or 0)
@@ -148,6 +148,11 @@ def end_renewals(store: Store) -> None:
             store.mark_dirty()
 
 
+def _has_lost_renewals(store: Store, ttl_s: int) -> bool:
+    """Return whether `end_renewals` has given a lease this TTL."""
+    return ttl_s == 0 and bool(store.gaps.all)
+
+
 def _end_due(store: Store, last_revision: int) -> None:
     keys = 0
     for _ in range(LEASES_ENDED_MAX):
@@ -168,6 +173,7 @@ def end(store: Store, lease: Lease) -> int:
     store.end_write()
     store.operation_counts.deletes += len(keys)
     store.operation_counts.txns += len(keys) > 1
+    store.operation_counts.jump_revisions += bool(keys) and _has_lost_renewals(store, lease.ttl_s)
     store.leases.remove(lease)
     store.mark_dirty()
     return len(keys)

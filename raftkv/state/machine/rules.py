@@ -124,10 +124,12 @@ class Rules:
     """Whether a compaction at a skipped revision keeps as many writes as it would without the revision bump of a
     restore (`jumps`). Scripts subtract from the present revision. Otherwise, it removes all history before the bump.
     """
+    counts_ended_leases: bool = False
+    """Whether the end of a lease counts as a write (`Records.write_index`) even if a jump has caused it."""
 
 
 _CURRENT: Final = Rules()
-_BEFORE_14: Final = replace(_CURRENT, removes_oldest=False, counts_back_from_gaps=False)
+_BEFORE_14: Final = replace(_CURRENT, removes_oldest=False, counts_back_from_gaps=False, counts_ended_leases=True)
 _BEFORE_12: Final = replace(_BEFORE_14, checks_member_commands=False)
 _BEFORE_11: Final = replace(_BEFORE_12, work_limit=WorkLimitBefore11)
 _BEFORE_8: Final = replace(_BEFORE_11, renews_answer_limit=False)

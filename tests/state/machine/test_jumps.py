@@ -18,7 +18,7 @@ from raftkv.state.machine.jumps import EPOCH_MS, REVISIONS_PER_MS, JumpOptions, 
 from raftkv.state.mvcc.gaps import Gap, Gaps
 from raftkv.state.replicated_limits import JUMP_MARGIN
 from raftkv.version import CLUSTER_VERSION
-from tests.state.machine.support import apply, compact, crash_and_reopen, get, open_machine, put, txn
+from tests.state.machine.support import apply, batch, compact, crash_and_reopen, get, open_machine, put, txn
 
 DAY_MS = 86_400_000
 YEAR_MS = 365 * DAY_MS
@@ -169,6 +169,25 @@ def test_a_jump_is_no_write_that_could_keep_a_member_from_yielding(machine):
     jump(machine)
 
     assert machine.records.write_index == before
+
+
+@pytest.mark.parametrize(
+    ("version", "keeps_leases", "is_write"),
+    [(CLUSTER_VERSION, False, False), (CLUSTER_VERSION, True, True), (13, False, True)],
+)
+@pytest.mark.parametrize(
+    "end",
+    [Command(clock_advance={"term": 1, "now_ms": 100_000}), Command(lease_revoke={"ID": 7})],
+    ids=["expiry", "revocation"],
+)
+def test_the_end_of_a_lease_is_no_write_if_a_jump_has_caused_it(machine, end, version, keeps_leases, is_write):
+    apply(machine, Command(raise_version=version), Command(put={"key": b"held", "lease": 7}))
+    first = jump(machine, keeps_leases=keeps_leases)
+    before = machine.records.write_index
+
+    machine.apply([batch(machine.applied_index + 1, end, origin=0)])
+
+    assert (machine.revision, machine.records.write_index > before) == (first + 1, is_write)
 
 
 @pytest.mark.parametrize("bump", [1000, 10**15])
