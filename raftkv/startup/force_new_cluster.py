@@ -30,6 +30,7 @@ from raftkv.config import ServerConfig
 from raftkv.errors import ConfigError, PeerError, Unavailable
 from raftkv.lineage import mark_data
 from raftkv.net.addresses import address_of
+from raftkv.net.hindrance import FailureKind, failure_kind_of
 from raftkv.net.timelines import timeline_of
 from raftkv.node import recover_raft, unapplied_entries
 from raftkv.pb import rpc_pb2, store_pb2
@@ -151,7 +152,10 @@ async def _term_of_record(table: MemberTable, config: ServerConfig, cluster_id: 
 
 
 async def _check_gone(members: list[rpc_pb2.Member], config: ServerConfig, tls: ClientContext | None) -> None:
-    """Raises ConfigError if another member still answers, unless it only waits without data."""
+    """Raises ConfigError if another member still answers, unless it only waits without data.
+
+    A failed TLS handshake is an answer, too. Members with another secret might have a quorum.
+    """
     overrides = dial_overrides(config)
     asked = {
         f"{_name_of(member)} at {url}": dial_address_of(
@@ -168,6 +172,12 @@ async def _check_gone(members: list[rpc_pb2.Member], config: ServerConfig, tls: 
             f"--force-new-cluster: still running: {', '.join(running)}; allowed when all other members are lost for good. Start without the flag, "
             "or stop these members permanently"
         )
+    for name, answer in zip(asked, answers, strict=True):
+        if isinstance(answer, PeerError) and failure_kind_of(answer) is FailureKind.TLS:
+            raise ConfigError(
+                f"--force-new-cluster: {name} might still run, with another secret or other certificates ({answer}). "
+                "Give all members the same ones, or stop that process. If it is no member, restore a snapshot of this data"
+            )
 
 
 def _changes(table: MemberTable, member: NodeId) -> list[bytes]:

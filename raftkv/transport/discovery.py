@@ -42,7 +42,7 @@ from raftkv.transport.failure_detection import is_refused
 from raftkv.transport.handshake import Histories, other_cluster
 from raftkv.transport.link import PeerLink
 from raftkv.transport.peer_calls import call_peer, peer_rpc, remaining_s
-from raftkv.transport.peer_stream import MESSAGE_BYTES_MAX
+from raftkv.transport.peer_stream import MESSAGE_BYTES_MAX, NotConnected
 from raftkv.version import NAMED_SENDERS
 
 log = logging.getLogger("raftkv.transport")
@@ -65,12 +65,12 @@ async def ask_for_roster(address: str, ours: peer_pb2.Roster, *, tls: ClientCont
     """Send this node's member table to the node at `host:port`, and return the member table of that node.
 
     Raises:
-        PeerError: the node did not respond, or belongs to another cluster.
+        NotConnected: the node did not respond, or belongs to another cluster.
     """
     try:
         roster: peer_pb2.Roster = await call_peer(address, "Meet", ours, timeout_s=ASK_WAIT_S, tls=tls)
     except (PeerError, RequestError) as error:
-        raise PeerError(f"{address}: {error}") from None
+        raise NotConnected(f"{address}: {error}").because(error) from None
     return roster
 
 

@@ -15,6 +15,7 @@ from threading import Event
 import pytest
 
 import raftkv
+from raftkv.net.secret import Secret
 from tests.certificate_files import Authority
 from tests.secret.members import command, succeeded, succeeds
 from tests.support import PROGRAM_S, WAIT_S, free_port, wait_for
@@ -90,6 +91,21 @@ def test_a_member_that_gets_the_secret_alone_says_what_its_peers_lack(site):
     first.start(site.initial_cluster, site.with_secret).wait("waiting for a leader")
 
     assert "it does not use TLS, so it has neither --secret-file nor" in first.log
+
+
+@pytest.mark.parametrize("others_have_secret", [False, True])
+def test_a_member_is_forced_only_after_the_members_without_its_secret_have_stopped(site, others_have_secret):
+    first, *others = site.add(3)
+    site.start_all(*[site.with_secret] * others_have_secret)
+    first.stop()
+    flags, secret = (site.initial_cluster, "--force-new-cluster"), Secret.create().text
+
+    refusal = command(*first.flags(*flags), RAFTKV_SECRET=secret).stderr
+
+    assert "might still run, with another secret" in refusal
+    for member in others:
+        member.stop()
+    first.start(*flags, RAFTKV_SECRET=secret).wait()
 
 
 def test_a_cluster_with_own_certificates_and_passwords_moves_and_an_emptied_member_still_returns(site):
