@@ -208,7 +208,7 @@ def test_if_nothing_is_lost_watches_continue_and_holders_find_out(store, way, ca
     assert "gone back" not in caplog.text
 
 
-@pytest.mark.parametrize("way", ["restart", *WAYS])
+@pytest.mark.parametrize("way", ["restart", "copy", *WAYS])
 def test_clients_of_a_planned_move_keep_their_leases_and_revisions(store, way, caplog):
     application = Application(store.client(), "a")
     application.lock.acquire()
@@ -217,7 +217,11 @@ def test_clients_of_a_planned_move_keep_their_leases_and_revisions(store, way, c
 
     revision = application.kv.status().revision
 
-    store.start() if way == "restart" else store.go_back(way, *PLANNED)
+    if way == "copy":
+        shutil.rmtree(store.directory / "saved/fingerprint")
+        store.go_back(way)
+    else:
+        store.start() if way == "restart" else store.go_back(way, *PLANNED)
 
     assert store.client().put("a/key", "new").revision <= revision + 2  # The holder might sign its key.
     application.receive("new")
