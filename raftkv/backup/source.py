@@ -154,8 +154,10 @@ def _why_other(found: ReadResponse, timeline: Timeline, after: Position, revisio
         return f"it has the ID {found.header.cluster_id:x}, and the archive belongs to {timeline.cluster_id:x}"
     if found.founder and timeline.founder and found.founder != timeline.founder:
         return "it was created again with the flags of the cluster in the archive"
-    if found.stamp.index < after.index or found.stamp.revision < revision:
+    if found.stamp.revision < revision:
         return f"it is behind the archive: it has revision {found.stamp.revision}, and the archive has {revision}"
+    if found.stamp.index < after.index:  # The revision can have jumped.
+        return f"it is behind the archive: its log ends at entry {found.stamp.index}, and the archive has {after.index}"
     if differ(found.start, after):
         return f"its entry {after.index} differs from the one in the archive"
     is_proven = (found.start.term_mark and after.term_mark) or (found.founder and timeline.founder)

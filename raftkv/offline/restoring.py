@@ -118,13 +118,19 @@ class NewDataDir:
         return identity
 
 
-def _keep_requiring_certificates(data_dir: Path, users: UserTable) -> None:
-    """If the users show that their cluster has required client certificates, create the file that makes the new member
-    require them, too (`raftkv.config.exposure`). *Logins* are the users of login files (`raftkv.net.login_file`).
-    """
+def report_logins(users: UserTable) -> list[str]:
+    """Log and return the logins of data that has gone back: the users of login files (`raftkv.net.login_file`)."""
     logins = sorted(filter(LOGIN_USER.fullmatch, users.users))
     if logins:
         log.warning(LOGINS_RESTORED, ", ".join(logins))
+    return logins
+
+
+def _keep_requiring_certificates(data_dir: Path, users: UserTable) -> None:
+    """If the users show that their cluster has required client certificates, create the file that makes the new member
+    require them, too (`raftkv.config.exposure`).
+    """
+    logins = report_logins(users)
     if users.is_on and (logins or users.users[ROOT].is_without_password):
         (data_dir / MARKS[Protection.CERTIFICATE]).touch()
 

@@ -33,6 +33,7 @@ from raftkv.net.addresses import address_of
 from raftkv.net.hindrance import FailureKind, failure_kind_of
 from raftkv.net.timelines import timeline_of
 from raftkv.node import recover_raft, unapplied_entries
+from raftkv.offline.restoring import report_logins
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RaftConfig
 from raftkv.raft.ready import Save
@@ -110,6 +111,7 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
         replay_entries(machine, (*unapplied, *entries))
         if others:
             log.warning("--force-new-cluster: removed %s", ", ".join(map(_name_of, others)))
+        report_logins(machine.records.users)
     end_refusal(data_dir.path)
     with disk_errors(f"cannot create {done}"):
         done.touch()

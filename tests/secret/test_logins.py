@@ -221,6 +221,20 @@ def test_the_backup_runs_with_a_login_and_its_restore_lists_the_logins(running, 
     assert "required certificates" in command("serve", "--data-dir", tmp_path / "new", *open_start).stderr
 
 
+@pytest.mark.parametrize(("is_copy", "flags"), [(False, ()), (True, ()), (False, ("--force-new-cluster",))])
+def test_a_start_lists_the_logins_only_if_revoked_ones_can_have_returned(site, is_copy, flags):
+    (member,) = site.add()
+    member.start(site.with_secret).wait()
+    login = site.login("shop", "--prefix=shop/")
+    member.stop()
+    if is_copy:
+        shutil.copytree(member.data.rename(site.directory / "original"), member.data)
+
+    member.start(site.with_secret, *flags).wait()
+
+    assert (login.stem in member.log) == (is_copy or bool(flags))
+
+
 @pytest.mark.parametrize("has_login", [True, False])
 def test_a_restore_of_a_store_with_passwords_stays_closed_only_if_it_has_logins(site, has_login):
     (member,) = site.add()
