@@ -163,6 +163,17 @@ def test_little_traffic_causes_no_measurement_of_the_sockets() -> None:
     assert member.budget.socket_bytes == 0
 
 
+def test_little_unread_data_causes_no_repeated_measurement_of_the_sockets() -> None:
+    client = Client("ann", socket_mib=1)
+    member = Member(client)
+    member.backstop.note(100 * MIB)
+    client.socket_mib = 0
+
+    member.check()
+
+    assert member.budget.socket_bytes == MIB
+
+
 def test_memory_that_is_about_to_return_costs_no_further_connection() -> None:
     member = Member(Client("ann", 100), Client("bob", 70))
 
