@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-RELEASE: Final = "0.14.0"
+RELEASE: Final = "0.15.0"
 
 
 def build_version(package: Path = Path(__file__).parent) -> str:
