@@ -161,6 +161,7 @@ def _end_due(store: Store, last_revision: int) -> None:
             return
         expired = end(store, lease)
         store.operation_counts.expired += expired
+        store.operation_counts.jump_revisions += expired > 0 and _has_lost_renewals(store, lease.ttl_s)
         keys += expired
         if keys >= KEYS_DELETED_MAX:
             return
@@ -173,7 +174,6 @@ def end(store: Store, lease: Lease) -> int:
     store.end_write()
     store.operation_counts.deletes += len(keys)
     store.operation_counts.txns += len(keys) > 1
-    store.operation_counts.jump_revisions += bool(keys) and _has_lost_renewals(store, lease.ttl_s)
     store.leases.remove(lease)
     store.mark_dirty()
     return len(keys)

@@ -125,7 +125,7 @@ class Rules:
     restore (`jumps`). Scripts subtract from the present revision. Otherwise, it removes all history before the bump.
     """
     counts_ended_leases: bool = False
-    """Whether the end of a lease counts as a write (`Records.write_index`) even if a jump has caused it."""
+    """Whether the expiry of a lease counts as a write (`Records.write_index`) even if a jump has caused it."""
 
 
 _CURRENT: Final = Rules()

@@ -171,16 +171,19 @@ def test_a_jump_is_no_write_that_could_keep_a_member_from_yielding(machine):
     assert machine.records.write_index == before
 
 
+EXPIRY = Command(clock_advance={"term": 1, "now_ms": 100_000})
+
+
 @pytest.mark.parametrize(
-    ("version", "keeps_leases", "is_write"),
-    [(CLUSTER_VERSION, False, False), (CLUSTER_VERSION, True, True), (13, False, True)],
+    ("end", "version", "keeps_leases", "is_write"),
+    [
+        pytest.param(EXPIRY, CLUSTER_VERSION, False, False, id="ended by the jump"),
+        pytest.param(EXPIRY, CLUSTER_VERSION, True, True, id="kept by the jump"),
+        pytest.param(EXPIRY, 13, False, True, id="in an old log"),
+        pytest.param(Command(lease_revoke={"ID": 7}), CLUSTER_VERSION, False, True, id="revoked by a client"),
+    ],
 )
-@pytest.mark.parametrize(
-    "end",
-    [Command(clock_advance={"term": 1, "now_ms": 100_000}), Command(lease_revoke={"ID": 7})],
-    ids=["expiry", "revocation"],
-)
-def test_the_end_of_a_lease_is_no_write_if_a_jump_has_caused_it(machine, end, version, keeps_leases, is_write):
+def test_the_end_of_a_lease_is_a_write_unless_a_jump_has_caused_it(machine, end, version, keeps_leases, is_write):
     apply(machine, Command(raise_version=version), Command(put={"key": b"held", "lease": 7}))
     first = jump(machine, keeps_leases=keeps_leases)
     before = machine.records.write_index
