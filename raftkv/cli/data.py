@@ -39,8 +39,8 @@ def status(settings: Settings, data_dir: Path) -> None:
     """Show the history of the data in DIR, and of all data that was set aside there.
 
     Members with another founder or cluster ID belong to another cluster. In one cluster, the member whose last
-    write has the highest term, and then the highest index, has the latest data, unless only it was restored, forced
-    or started as a copy. After a crash, the revision lacks the last second. From a read-only disk, the database is first copied to $TMPDIR.
+    write has the highest term, and then the highest index, has the latest data. If only that member was restored, forced
+    or started as a copy, the others can have writes that it lacks. After a crash, the revision lacks the last second. From a read-only disk, the database is first copied to $TMPDIR.
     """
     is_json = wants_json(settings)
 
@@ -150,7 +150,7 @@ def _lines(described: Any, reason: object = "") -> str:
     if write := rows.get("last_write"):
         rows["last_write"] = f"term {write['term']}, index {write['index']}"
     if revision := rows.get("restored_at"):
-        rows["restored_at"] = f"revision {revision}: whatever its term, this data lacks the original's later writes"
+        rows["restored_at"] = f"revision {revision}: whatever its term, this data might lack later writes of others"
     return "\n".join(
         f"  {name.replace('_', ' '):<12}{value}" for name, value in rows.items() if value not in (None, "")
     )
