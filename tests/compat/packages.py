@@ -9,7 +9,6 @@ import hashlib
 import shutil
 import subprocess
 import sys
-import tarfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -85,8 +84,9 @@ def run(command: Sequence[str], folder: Path) -> None:
 def unpack(archive: Path, folder: Path) -> Path:
     """Unpack the archive's only directory in place of an existing one."""
     shutil.rmtree(folder, ignore_errors=True)
-    with tarfile.open(archive) as tar:
-        tar.extractall(folder, filter="data")
+    folder.mkdir(parents=True)
+    # Debian's Python 3.11.2 lacks the filters that make `tarfile` safe.
+    run(["tar", "-x", "--no-same-owner", "-f", str(archive.absolute())], folder)
     (root,) = folder.iterdir()
     return root
 
