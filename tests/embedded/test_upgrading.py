@@ -53,7 +53,7 @@ def test_a_newer_worker_replaces_the_member_of_an_older_one(home: Path, applicat
     )
 
     assert [old_worker.ask(), new_worker.ask()] == ["1", "2"]
-    assert b"/old" not in Path(f"/proc/{member_process_in(home).pid}/environ").read_bytes()
+    assert bytes(home.with_name("old")) not in Path(f"/proc/{member_process_in(home).pid}/environ").read_bytes()
 
 
 def test_the_member_of_an_unsupported_release_keeps_running_and_the_worker_names_the_remedy(
