@@ -40,7 +40,8 @@ def status(settings: Settings, data_dir: Path) -> None:
 
     Members with another founder or cluster ID belong to another cluster. In one cluster, the member whose last
     write has the highest term, and then the highest index, has the latest data. If only that member was restored, forced
-    or started as a copy, the others can have writes that it lacks. After a crash, the revision lacks the last second. From a read-only disk, the database is first copied to $TMPDIR.
+    or started as a copy, the others can have writes that it lacks. After a crash, the revision lacks the last second.
+    From a read-only disk, the database is first copied to $TMPDIR.
     """
     is_json = wants_json(settings)
 

@@ -67,7 +67,7 @@ def renew(store: Store, request: rpc_pb2.LeaseKeepAliveRequest) -> rpc_pb2.Lease
     """Renew a lease, so that its full TTL starts again. If the lease does not exist, the response has a TTL of 0."""
     leases = store.leases
     ttl_s = leases.ttl_of(request.ID)
-    # Such a lease keeps its deadline, because its holder needs time to stop.
+    # A lease that a restore has ended keeps its deadline, because its holder needs time to stop.
     if ttl_s is not None and not _has_lost_renewals(store, ttl_s):
         leases.renew(Lease(request.ID, ttl_s, _deadline_ms(leases.clock_ms, ttl_s)))
         store.mark_dirty()
