@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any
@@ -16,11 +17,13 @@ from raftkv.client.transport import channel as channel_module
 from raftkv.client.transport.channel import Channel
 from raftkv.errors import Code
 from raftkv.net.blocking_channel import Channel as BlockingChannel
+from raftkv.net.client_tls import ClientTls
 from raftkv.net.grpc_status import CallEnded, End, NotConnected
 from raftkv.net.http2 import frames
 from raftkv.net.http2.errors import ErrorCode
 from raftkv.net.http2.hpack import encode
 from tests.support import WAIT_S, eventually, free_port
+from tests.tls.certificates import Authority
 
 MEGABYTE = 1 << 20
 ECHO = "/test.Echo/Echo"
@@ -206,6 +209,32 @@ async def test_an_abandoned_connection_attempt_logs_no_error() -> None:
     silent.close()
     assert callers
     assert not complaints
+
+
+@pytest.mark.parametrize("server_end", ["abort", "close", "none"])
+async def test_a_tls_channel_can_be_closed_twice_also_after_its_server_has_ended_it(tmp_path, server_end):
+    authority, callers = Authority(tmp_path), []
+    issued = authority.issue("server", "127.0.0.1")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(issued.cert, issued.key)
+    context.set_alpn_protocols(["h2"])
+
+    def greet(_, writer):
+        callers.append(writer.transport)
+        writer.write(frames.settings({}))
+
+    async with await asyncio.start_server(greet, "127.0.0.1", 0, ssl=context) as server:
+        url = f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        channel = await Channel.connect(url, ClientTls(ca_cert=authority.cert))
+        if server_end != "none":
+            getattr(callers[0], server_end)()
+            await eventually(lambda: not channel.is_open)
+
+        await channel.close()
+        await channel.close()
+
+        await eventually(callers[0].is_closing)
+        assert not channel.is_open
 
 
 async def test_a_refused_connection_is_reported() -> None:

@@ -317,7 +317,8 @@ class Channel(asyncio.Protocol):
         self._is_open = False
         if hasattr(self, "_transport"):
             self.flush()
-            self._transport.close()
+            if not self._transport.is_closing():  # Otherwise, asyncio's TLS transport would fail in every method.
+                self._transport.close()
             if not self._gone.done():
                 await asyncio.wait([self._gone], timeout=CLOSE_S)
             await self.abort()
