@@ -8,8 +8,10 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
@@ -47,13 +49,40 @@ def serve(stack: ExitStack, host: Host, directory: Path, *flags: str) -> Caller:
     return stack.enter_context(Caller([socket], Timeouts(call_s=PROGRAM_S / 2, dial_s=PROGRAM_S / 2)))
 
 
-def write_and_add_a_member(hosts: list[Host], directory: Path) -> None:
-    *founders, joiner = hosts
-    members = ",".join(f"{host.address}=http://{host.address}:2380" for host in founders)
-    with ExitStack() as stack:
+@contextmanager
+def logs_on_failure(link: str, directory: Path) -> Iterator[None]:
+    try:
+        yield
+    except (AssertionError, RequestError, TimeoutError) as error:
+        error.add_note("\n".join([f"link: {link}", *(log.read_text() for log in sorted(directory.glob("*.log")))]))
+        raise
+
+
+@dataclass(frozen=True)
+class Cluster:
+    link: str
+    directory: Path
+    nodes: list[Caller]
+    add_member: Callable[[], Caller]
+
+
+@contextmanager
+def cluster_on(link: str) -> Iterator[Cluster]:
+    """Three members that serve, and a host for a fourth."""
+    with memory_directory("raftkv-links-") as directory, distant_hosts(4, LINKS[link]) as hosts, ExitStack() as stack:
+        *founders, joiner = hosts
+        members = ",".join(f"{host.address}=http://{host.address}:2380" for host in founders)
         nodes = [serve(stack, host, directory, f"--initial-cluster={members}") for host in founders]
-        for node in nodes:
-            node.call(paths.RANGE, key=b"any")
+        with logs_on_failure(link, directory):
+            for node in nodes:
+                node.call(paths.RANGE, key=b"any")
+        join = f"--join=http://{founders[0].address}:2379"
+        yield Cluster(link, directory, nodes, lambda: serve(stack, joiner, directory, join))
+
+
+def write_and_add_a_member(cluster: Cluster) -> None:
+    nodes = cluster.nodes
+    with logs_on_failure(cluster.link, cluster.directory):
         before = nodes[0].call(paths.STATUS)
         leader, follower, _ = sorted(nodes, key=lambda node: node.call(paths.STATUS).header.member_id != before.leader)
 
@@ -63,10 +92,10 @@ def write_and_add_a_member(hosts: list[Host], directory: Path) -> None:
         leader.call(paths.PUT, key=b"third", value=b"small")
         for _ in range(2):  # Hashing commits, and a commit lets the log be compacted. The second answer follows both.
             leader.call(paths.HASH_KV)
-        new = serve(stack, joiner, directory, f"--join=http://{founders[0].address}:2379")
+        new = cluster.add_member()
         wait_for(lambda: value_at(new, b"second") == value, "the new member", timeout_s=PROGRAM_S / 2)
 
-        assert "installing a snapshot" in (directory / f"{joiner.address}.log").read_text()
+        assert "installing a snapshot" in max(cluster.directory.glob("*.log")).read_text()  # The last host's.
         assert {node.call(paths.STATUS).raftTerm for node in (*nodes, new)} == {before.raftTerm}
 
 
@@ -75,16 +104,11 @@ def value_at(node: Caller, key: bytes) -> bytes | None:
     return found[0].value if found else None
 
 
-def try_link(name: str) -> None:
-    with memory_directory("raftkv-links-") as directory, distant_hosts(4, LINKS[name]) as hosts:
-        try:
-            write_and_add_a_member(list(hosts), directory)
-        except (AssertionError, RequestError, TimeoutError) as error:
-            error.add_note("\n".join([f"link: {name}", *(log.read_text() for log in sorted(directory.glob("*.log")))]))
-            raise
-
-
 def test_the_largest_writes_and_a_snapshot_cause_no_election_on_bad_links() -> None:
-    """The clusters run at the same time, because they mostly wait for their networks."""
-    with ThreadPoolExecutor(len(LINKS)) as pool:
-        list(pool.map(try_link, LINKS))
+    """The clusters work at the same time, because they mostly wait for their networks. They all start before that:
+    starting nodes take the processors, and a leader that then fills only a third of its link is rightly replaced.
+    """
+    with ExitStack() as stack:
+        clusters = [stack.enter_context(cluster_on(link)) for link in LINKS]
+        with ThreadPoolExecutor(len(clusters)) as pool:
+            list(pool.map(write_and_add_a_member, clusters))
