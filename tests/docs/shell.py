@@ -104,11 +104,15 @@ class Shell:
         self._process.stdin.write(f"{{ {command}\n}} </dev/null\nprintf '\\n{END} %d\\n' $?\n")
         self._process.stdin.flush()
         printed: list[str] = []
-        for line in self._process.stdout:
-            if line.startswith(END):
-                printed[-1:] = [last] if (last := printed[-1].rstrip("\n")) else []
-                return int(line.removeprefix(END)), [one.rstrip("\n") for one in printed]
-            printed.append(line)
+        try:
+            for line in self._process.stdout:
+                if line.startswith(END):
+                    printed[-1:] = [last] if (last := printed[-1].rstrip("\n")) else []
+                    return int(line.removeprefix(END)), [one.rstrip("\n") for one in printed]
+                printed.append(line)
+        except TimeoutError as error:
+            error.add_note(f"`{command}` has printed:\n{''.join(printed)}")
+            raise
         raise ValueError(f"the shell has ended: {''.join(printed)}")
 
     def try_out(self, example: Example, command: str) -> str:

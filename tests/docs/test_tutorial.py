@@ -13,6 +13,7 @@ from tests.docs.ground import empty_ground
 from tests.docs.page import TUTORIAL
 from tests.docs.program import deadline
 from tests.docs.shell import examples, matches, plain, shell
+from tests.support import PROGRAM_S
 
 pytestmark = pytest.mark.long
 
@@ -31,7 +32,8 @@ def follow(bash, step):
     step = replace(step, output=without_background(step.output))
     end = time.monotonic() + (REPEAT_S if ONLY_LOOKS.match(step.command) else 0)
     while True:
-        status, printed = bash.run(step.command)
+        with deadline(PROGRAM_S):
+            status, printed = bash.run(step.command)
         printed = without_background(printed)
         if bool(status) == step.may_fail and matches(step.output, printed, same):
             return printed
@@ -45,7 +47,7 @@ def without_background(lines):
 
 def test_the_shop_of_the_tutorial_sells_each_seat_once_through_the_loss_of_the_leader_and_of_a_zone():
     sales_during_a_failure = []
-    with deadline(300), empty_ground() as ground:
+    with empty_ground() as ground:
         environment = ground.environment | {"HOME": str(ground.directory), "PYTHONUNBUFFERED": ""}
         with shell(ground.directory, environment) as bash:
             for block in TUTORIAL.blocks:
