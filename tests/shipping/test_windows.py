@@ -19,8 +19,9 @@ import raftkv
 from raftkv.testing import cluster
 from tests.needs import needs
 from tests.rigs.production import production
+from tests.server.flags.nodes import WATCHDOGS_OFF
 from tests.shipping.wine import windows_python
-from tests.support import PROGRAM_S, free_port, wait_for
+from tests.support import PROGRAM_S, free_port, memory_directory, wait_for
 
 pytestmark = pytest.mark.long
 
@@ -56,7 +57,8 @@ def python(request, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def site():
-    with production(nodes=1) as site:
+    """A slow disk or a stall would change what the doctor prints between two calls."""
+    with memory_directory("raftkv-windows-") as parent, production(nodes=1, flags=WATCHDOGS_OFF, parent=parent) as site:
         yield site
 
 

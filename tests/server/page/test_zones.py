@@ -28,4 +28,5 @@ def test_the_page_groups_members_by_zone_also_while_one_is_down(browser, tmp_pat
         browser.see("tr.zone", "Zone a its loss would stop the cluster")
         rows = browser.texts("tr.zone b, #members .name")
         assert rows == ["Zone <i>c", "n3", "Zone a", "n1", "n4", "Zone b", "n2", "n5"]
-        assert browser.console_errors() == []
+        probe = f"http://{cluster.endpoint('n3')}/page/icon.svg"  # While no leader is known, the page looks for n3.
+        assert [error for error in browser.console_errors() if not error.startswith(probe)] == []
