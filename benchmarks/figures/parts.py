@@ -146,7 +146,7 @@ PARTS: Final = {
         repeats=1,
     ),
     "history": Part(
-        250,
+        400,
         "growth --against=etcd --value-bytes=256 --seconds=1",
         "--keys=10000 --versions=2700000",
         _TINY_HISTORY,
