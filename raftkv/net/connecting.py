@@ -92,6 +92,12 @@ async def hand_to_loop(connection: socket.socket, protocol: asyncio.Protocol, **
             connection.detach()
 
 
+def close_once(transport: asyncio.BaseTransport) -> None:
+    """Close a transport unless it is closing. After a second call, asyncio's TLS transport fails in every method."""
+    if not transport.is_closing():
+        transport.close()
+
+
 async def _connect(family: int, address: Any, small_packets: bool) -> socket.socket:
     connection = socket.socket(family, socket.SOCK_STREAM)
     try:

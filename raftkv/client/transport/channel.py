@@ -17,7 +17,7 @@ from raftkv.client.transport.interface import NO_SIGN_OF_LIFE
 from raftkv.errors import Code, RequestError
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.connect_reason import HUNG_UP, reason_of
-from raftkv.net.connecting import first_to_accept, hand_to_loop, is_remote_address, resolved
+from raftkv.net.connecting import close_once, first_to_accept, hand_to_loop, is_remote_address, resolved
 from raftkv.net.endpoints import target_of
 from raftkv.net.grpc_messages import Messages, framed
 from raftkv.net.grpc_status import (
@@ -317,8 +317,7 @@ class Channel(asyncio.Protocol):
         self._is_open = False
         if hasattr(self, "_transport"):
             self.flush()
-            if not self._transport.is_closing():  # Otherwise, asyncio's TLS transport would fail in every method.
-                self._transport.close()
+            close_once(self._transport)
             if not self._gone.done():
                 await asyncio.wait([self._gone], timeout=CLOSE_S)
             await self.abort()

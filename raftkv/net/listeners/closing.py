@@ -15,13 +15,14 @@ from contextlib import suppress
 from socket import SO_LINGER, SOL_SOCKET
 from typing import Any, Final
 
+from raftkv.net.connecting import close_once
+
 POLL_INTERVAL_S: Final = 0.02
 
 
 def close(transport: asyncio.Transport) -> None:
     """Close the connection, but first wait until the client has received all data."""
-    if not transport.is_closing():  # After a second call, asyncio's TLS transport fails in every method.
-        transport.close()
+    close_once(transport)
     if transport.get_extra_info("ssl_object") is not None:
         _check_soon(transport)
 
