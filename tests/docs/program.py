@@ -7,6 +7,7 @@ import asyncio
 import inspect
 import os
 import signal
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -62,9 +63,12 @@ def deadline(seconds: float) -> Iterator[None]:
         raise TimeoutError(f"an example has not ended after {seconds:g} s")
 
     before = signal.signal(signal.SIGALRM, end)
-    signal.setitimer(signal.ITIMER_REAL, seconds)
+    outer_s, _ = signal.setitimer(signal.ITIMER_REAL, seconds)  # The test's own timeout uses the same timer.
+    outer_at = time.monotonic() + outer_s
     try:
         yield
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
         signal.signal(signal.SIGALRM, before)
+        if outer_s:
+            signal.setitimer(signal.ITIMER_REAL, max(outer_at - time.monotonic(), 0.001))
