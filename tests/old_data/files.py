@@ -29,6 +29,7 @@ FIRST_RELEASES: Final = {
     "adapters": "0.4",
     "archives": "0.4",
     "exports": "0.7",
+    "logins": "0.15",
 }
 
 

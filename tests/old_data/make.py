@@ -14,6 +14,7 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -165,6 +166,21 @@ def make_application(release: str, version: Version, root: Path) -> None:
             command(version, at, *words.split())
 
 
+def make_closed_node(version: Version, root: Path) -> None:
+    """Leave `closed/`: a secret, the node that has run with it, a valid login and a revoked one."""
+    directory = root / "closed"
+    directory.mkdir()
+    secret = directory / "cluster.secret"
+    subprocess.run([*version.raftkv, "secret", "create", secret], check=True)
+    peer = f"--listen-peer-urls=http://127.0.0.1:{free_port()}", "--initial-advertise-peer-urls=http://127.0.0.1:2380"
+    with node(version, directory / "node", f"--secret-file={secret}", *peer) as (_, endpoint):
+        as_root = partial(command, version, endpoint, "--secret-file", secret, f"--dial-timeout={DEADLINE_S:g}s")
+        as_root("put", "shop/mode", "blue")
+        for name in ("shop", "revoked"):
+            (directory / f"{name}.login").write_bytes(as_root("login", "create", name, "--prefix=shop/"))
+        as_root("login", "revoke", "revoked")
+
+
 def make_member(version: Version, root: Path) -> dict[str, Any]:
     """Leave `member/`, the directory of `raftkv.member`."""
     home = root / "member"
@@ -187,6 +203,8 @@ def main(release: str, version: Version) -> None:
         expected = make_cluster(release, version, root) | make_unfinished_cluster(version, root)
         if has(release, "users"):
             make_application(release, version, root)
+        if has(release, "logins"):
+            make_closed_node(version, root)
         if has(release, "member"):
             expected |= make_member(version, root)
         (root / "expected.json").write_text(json.dumps(expected, indent=1))

@@ -1,4 +1,4 @@
-"""Today's clients use the users, jobs, schedules, adapters' values and exports of every release."""
+"""Today's clients use the users, logins, jobs, schedules, adapters' values and exports of every release."""
 
 import subprocess
 import sys
@@ -7,6 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 import raftkv
+from raftkv.config.exposure import MARKS, Protection
 from tests.old_data.files import PROGRAMS, each_release, unpack
 from tests.support import wait_for
 from tests.versions.clusters import DEADLINE_S
@@ -51,6 +52,33 @@ def test_users_roles_and_passwords_are_in_force(protected):
     ):
         kv.get("user/1")
     assert command(protected, "--user", "root:secret", "user", "list").split() == ["ann", "root"]
+
+
+@pytest.fixture
+def closed(tmp_path, release):
+    """The directory with the release's secret, node and logins."""
+    unpack(release, tmp_path, "closed")
+    return tmp_path / "closed"
+
+
+@each_release("logins")
+def test_logins_keep_their_rights_under_the_same_secret(servers, closed):
+    endpoint = servers.start(f"--secret-file={closed / 'cluster.secret'}", data_dir=closed / "node").ready().endpoint
+
+    with raftkv.connect(endpoint, timeout=DEADLINE_S, login=closed / "shop.login") as kv:
+        assert kv.require("shop/mode").text == "blue"
+        with pytest.raises(raftkv.PermissionDenied):
+            kv.get("other/mode")
+    with (
+        raftkv.connect(endpoint, timeout=DEADLINE_S, login=closed / "revoked.login") as kv,
+        pytest.raises(raftkv.RequestError, match="it was revoked"),
+    ):
+        kv.get("shop/mode")
+
+
+@each_release("logins")
+def test_the_mark_that_refuses_open_ports_after_a_run_with_a_secret_keeps_its_name(closed):
+    assert (closed / "node" / MARKS[Protection.CERTIFICATE]).exists()
 
 
 def do_jobs(kv):
