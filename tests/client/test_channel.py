@@ -213,27 +213,27 @@ async def test_an_abandoned_connection_attempt_logs_no_error() -> None:
 
 @pytest.mark.parametrize("server_end", ["abort", "close", "none"])
 async def test_a_tls_channel_can_be_closed_twice_also_after_its_server_has_ended_it(tmp_path, server_end):
-    authority, callers = Authority(tmp_path), []
+    authority, writers = Authority(tmp_path), []
     issued = authority.issue("server", "127.0.0.1")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(issued.cert, issued.key)
     context.set_alpn_protocols(["h2"])
 
     def greet(_, writer):
-        callers.append(writer.transport)
+        writers.append(writer)  # Without a reference, it would close its connection.
         writer.write(frames.settings({}))
 
     async with await asyncio.start_server(greet, "127.0.0.1", 0, ssl=context) as server:
         url = f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}"
         channel = await Channel.connect(url, ClientTls(ca_cert=authority.cert))
         if server_end != "none":
-            getattr(callers[0], server_end)()
+            getattr(writers[0].transport, server_end)()
             await eventually(lambda: not channel.is_open)
 
         await channel.close()
         await channel.close()
 
-        await eventually(callers[0].is_closing)
+        await eventually(writers[0].is_closing)
         assert not channel.is_open
 
 
