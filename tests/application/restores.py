@@ -134,6 +134,10 @@ class _Waiting:
                 self._begin(wait)
         _, waiting = await asyncio.wait([wait.task for wait in self._waits], timeout=PATIENCE_S)
         require(not waiting, "a wait ends with its job", len(waiting))
+        try:
+            await run.root.get(self._name, revision=1, timeout=PATIENCE_S)
+        except Compacted:  # The features that ran before these jobs also compact.
+            self._has_compacted = True
         for wait in self._waits:
             truth = "failed" if wait.value in failed else "finished" if wait.value in finished else "lost"
             require(wait.task.result() in wait.earlier | self._allowed(wait, truth), LOSS_RULE, wait, truth)

@@ -17,7 +17,7 @@ from tests.sim.tiers import SMALL, run_seed, run_with_drawn_limits
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.parametrize("seed", [*range(9), 5000082, 8000007, 8000061, 9000079, 9000090, 611927])
+@pytest.mark.parametrize("seed", [*range(9), 5000082, 8000007, 8000061, 9000079, 9000090, 611927, 567010, 2359060])
 def test_an_application_gets_its_guarantees(seed: int) -> None:
     result = run_with_drawn_limits(7, seed)
 
