@@ -19,10 +19,10 @@ from tests.lab.drill.test_drill import LONG_OUTAGE_FLAGS, result_of
 from tests.rigs.production import production
 from tests.support import WAIT_S
 
-pytestmark = [pytest.mark.long, pytest.mark.rotated]
+pytestmark = [pytest.mark.long, pytest.mark.rotated, pytest.mark.alone]
 
 IS_FULL_SIZE = bool(os.environ.get("FULL_SIZE"))
-"""100 clients and the default --max-outage need two cores to themselves, so no other test may run beside them."""
+"""100 clients and the default --max-outage need two fast cores."""
 CLIENTS = 100 if IS_FULL_SIZE else 20
 LIMIT = () if IS_FULL_SIZE else LONG_OUTAGE_FLAGS
 WORKERS = 5
