@@ -16,8 +16,12 @@ from tests.sim.tiers import SMALL, run_seed, run_with_drawn_limits
 
 pytestmark = pytest.mark.long
 
+COMPACTED_BEFORE_A_RESTORE = [pytest.param(seed, marks=pytest.mark.rotated) for seed in (567010, 2359060)]
 
-@pytest.mark.parametrize("seed", [*range(9), 5000082, 8000007, 8000061, 9000079, 9000090, 611927, 567010, 2359060])
+
+@pytest.mark.parametrize(
+    "seed", [*range(9), 5000082, 8000007, 8000061, 9000079, 9000090, 611927, *COMPACTED_BEFORE_A_RESTORE]
+)
 def test_an_application_gets_its_guarantees(seed: int) -> None:
     result = run_with_drawn_limits(7, seed)
 
