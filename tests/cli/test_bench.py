@@ -158,7 +158,8 @@ def test_the_wait_for_the_last_answers_counts_as_latency_but_not_as_duration(nod
 
 
 @pytest.mark.parametrize(
-    ("callers", "processes"), [(1, 1), (64, 2), pytest.param(10_000, 1, marks=pytest.mark.before_release)]
+    ("callers", "processes"),
+    [(1, 1), (64, 2), pytest.param(10_000, 1, marks=[pytest.mark.before_release, pytest.mark.alone])],
 )
 def test_the_rate_is_that_of_the_new_revisions_or_the_run_is_too_short(kv, measure, callers, processes):
     before = kv.status().revision
