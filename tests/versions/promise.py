@@ -13,19 +13,7 @@ from tests.versions.programs.interface import NEEDS
 
 Interface = dict[str, list[str]]
 
-INTENDED_CHANGES: Final[dict[str, str]] = {
-    "raftkv.store.SessionRecord no longer has repeated answers = 6 of type Answer": "a stored record; its bytes stay",
-    **dict.fromkeys(
-        (
-            "raftkv.peer.Claim no longer has can_yield = 12 of type 8",
-            "raftkv.peer.Profile no longer has spreads_votes = 24 of type 8",
-            "raftkv.report.Settings no longer has spreads_votes = 10 of type 8",
-            "raftkv.report.Load no longer has retained_revisions = 9 of type 1",
-            "raftkv.store.BatchResponse no longer has cluster_version = 2 of type 13",
-        ),
-        "the last release does not read it",
-    ),
-}
+INTENDED_CHANGES: Final[dict[str, str]] = {}
 """Each break that the next release has on purpose, as `breaks` words it, with its reason. Empty this after a release.
 
 docs/upgrading.md says which changes a release may have, and each one needs a line there.

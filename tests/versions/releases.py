@@ -28,7 +28,7 @@ class Release:
         return self.commit[:7]
 
 
-LAST_RELEASE: Final = Release("0.14", "76658804902d47bb34828f6e7a464f05c89b2f6d", cluster_version=13)
+LAST_RELEASE: Final = Release("0.15", "583f21f2928aa7e46300ac1ce053ea98458ee700", cluster_version=14)
 RELEASE_0_13: Final = Release("0.13", "559f399adebfcc0dc43016eac520e1655e3a5620", cluster_version=12)
 """The last release that stores empty passwords. It cannot share a cluster with this version."""
 
