@@ -12,6 +12,7 @@ from typing import Final
 from raftkv.diagnosis.doctor.absence import replacement
 from raftkv.diagnosis.doctor.cluster import Cluster
 from raftkv.diagnosis.doctor.finding import Finding, Level
+from raftkv.diagnosis.doctor.pods import has_pods
 from raftkv.diagnosis.doctor.symptoms import CLOCKS_APART_S, clock_ahead_s, clock_error_s
 from raftkv.durations import BOUNDS_S
 from raftkv.pb.report_pb2 import NodeReport
@@ -52,12 +53,13 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
 
 
 def _disk(cluster: Cluster, report: NodeReport) -> Iterator[Finding]:
+    place = "a storage class" if has_pods(cluster) else "a --data-dir"
     if report.storage.file_system in IN_MEMORY:
         yield Finding(
             check="disk",
             what=f"the data of {report.name} is in memory ({report.storage.file_system})",
             why="a reboot or a power cut deletes the data of this member",
-            mend=f"{replacement(cluster, report.header.member_id)}, with a --data-dir on a disk",
+            mend=f"{replacement(cluster, report.header.member_id)}, with {place} on a disk",
         )
     file_system = report.storage.file_system
     if file_system.removeprefix("fuse.") in REMOTE or file_system.startswith("fuse.s"):
@@ -65,7 +67,7 @@ def _disk(cluster: Cluster, report: NodeReport) -> Iterator[Finding]:
             check="disk",
             what=f"the data of {report.name} is on a network file system ({file_system})",
             why="file locks and memory maps can fail there without an error, which corrupts the database",
-            mend=f"{replacement(cluster, report.header.member_id)}, with a --data-dir on a local disk",
+            mend=f"{replacement(cluster, report.header.member_id)}, with {place} on a local disk",
         )
     slowest_s = quantile_s(report.storage.log_syncs.counts, 0.99)
     if slowest_s >= SYNC_SLOW_S:
