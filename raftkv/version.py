@@ -14,8 +14,8 @@ ETCD_CLUSTER_VERSION: Final = "3.7"
 ETCD_STORAGE_VERSION: Final = "3.7.0"
 """The storage version that etcd would report for the stored data."""
 
-OLDEST_RELEASE: Final = "0.14"
-"""The oldest release that can share a cluster with this one."""
+OLDEST_RELEASE: Final = "0.15"
+"""The last minor release. It and its patch releases are the oldest that can share a cluster with this one."""
 
 LONG_KEYS: Final = 2
 """From this cluster version on, keys can be longer than LMDB's limit."""
@@ -47,15 +47,7 @@ OLDEST_GIVE_WAY: Final = 14
 """From this cluster version on, sessions and auth tokens fit into the memory of the smallest member, because the oldest
 ones are removed.
 """
-NAMED_SENDERS: Final = 14
-"""A member that supports this cluster version identifies itself when it forwards a membership change."""
-EMPTY_REVISIONS: Final = 14
-"""From this cluster version on, a full store can add a revision without changes, to compact its last deletions."""
-SIGN_OUT: Final = 14
-"""From this cluster version on, a single token can be revoked."""
-KNOWN_SOURCES: Final = 14
-"""From this cluster version on, a cluster records the IDs of those that were migrated into it."""
-CLUSTER_VERSION_MIN: Final = 13
+CLUSTER_VERSION_MIN: Final = 14
 """The highest cluster version of `OLDEST_RELEASE`. A leader raises a lower one before it appends any other command.
 
 The first state of a cluster still has version 1, because a member that joins replays the log from there.

@@ -24,6 +24,7 @@ from raftkv.lab.cluster import SERVE, LocalCluster, probe
 from raftkv.lab.cluster.links import PROXY_READY_TEXT, Mode, ProxyControl, Rule
 from raftkv.lab.cluster.ports import LOOPBACK, hold_ports, port_of
 from raftkv.pb import rpc_pb2
+from raftkv.transport.link_monitor import PING_EVERY_S, SAMPLES_KEPT
 from tests.rigs.disks import disks_at
 from tests.rigs.scratch import scratch_directory
 
@@ -73,7 +74,7 @@ class System:
             self.cluster.up()
             if round_trip_s:
                 self.heal_links()
-                time.sleep(3.0)  # The nodes measure the new round trip by three pings, one a second.
+                time.sleep(SAMPLES_KEPT * PING_EVERY_S)  # The nodes measure the new round trip.
         except BaseException:
             self.close()
             raise

@@ -21,7 +21,7 @@ _GENERATOR: Final = "raftkv/lab/bench"
 
 
 def name_of(commit: str) -> str:
-    """Return a name such as "raftkv 0.14" for the short hash of the last release."""
+    """Return a name such as "raftkv 1.0" for the short hash of the last release."""
     return f"raftkv {LAST_RELEASE.number}" if commit == str(LAST_RELEASE) else f"raftkv at {commit}"
 
 

@@ -26,7 +26,6 @@ TICKS: Final = (
     "Node._check_health_and_peers",
     "Node._spare_ticks",
 )
-TICKS_OF_RELEASE: Final = ("Node._look_around",)
 """The work of these functions depends on the time that has passed. It is counted apart, in a second set of counters."""
 PASS: Final = "Node._advance"
 SEND: Final = "PeerTransport.send"
@@ -52,7 +51,7 @@ def profiler(counters: memoryview) -> Callable[[FrameType, str, object], None]:
     def count(frame: FrameType, event: str, _argument: object) -> None:
         if event == "call":
             code, thread = frame.f_code, threading.get_ident()
-            if code.co_qualname in TICKS or code.co_qualname in TICKS_OF_RELEASE:
+            if code.co_qualname in TICKS:
                 ticks.setdefault(thread, frame)
             first = len(COUNTERS) if thread in ticks else 0
             if (place := places.get(code)) is None:

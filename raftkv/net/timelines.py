@@ -64,10 +64,6 @@ def origins_in(header: rpc_pb2.ResponseHeader) -> frozenset[int] | None:
     return frozenset(origins) - {header.cluster_id} if origins else None
 
 
-def parents_in(header: rpc_pb2.ResponseHeader) -> frozenset[int]:
-    return frozenset(one.parent for one in _branches_in(header).branches)
-
-
 def _branches_in(header: rpc_pb2.ResponseHeader) -> store_pb2.Branches:
     return store_pb2.Branches.FromString(header.SerializeToString())
 

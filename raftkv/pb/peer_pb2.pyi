@@ -125,7 +125,7 @@ class Frame(_message.Message):
     def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ..., data_refused: _Optional[str] = ..., removed: _Optional[bool] = ..., too_old: _Optional[bool] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., diverged: _Optional[str] = ..., packed: _Optional[bytes] = ..., ping: _Optional[bool] = ..., pong: _Optional[bool] = ..., progress: _Optional[int] = ..., piece: _Optional[bytes] = ..., is_last_piece: _Optional[bool] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., padding: _Optional[bytes] = ..., profile: _Optional[_Union[Profile, _Mapping]] = ...) -> None: ...
 
 class Profile(_message.Message):
-    __slots__ = ("quota_bytes", "memory_bytes", "room_bytes", "retention_s", "retention_revisions", "limits_history", "voters", "version_wait_s", "wall_ms", "corrupt_check_s", "keeps_history", "has_retention", "lacks_tie_breaker", "unreached", "has_users", "candidacy")
+    __slots__ = ("quota_bytes", "memory_bytes", "room_bytes", "retention_s", "retention_revisions", "limits_history", "voters", "version_wait_s", "wall_ms", "corrupt_check_s", "has_retention", "lacks_tie_breaker", "unreached", "has_users", "candidacy")
     QUOTA_BYTES_FIELD_NUMBER: _ClassVar[int]
     MEMORY_BYTES_FIELD_NUMBER: _ClassVar[int]
     ROOM_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -136,7 +136,6 @@ class Profile(_message.Message):
     VERSION_WAIT_S_FIELD_NUMBER: _ClassVar[int]
     WALL_MS_FIELD_NUMBER: _ClassVar[int]
     CORRUPT_CHECK_S_FIELD_NUMBER: _ClassVar[int]
-    KEEPS_HISTORY_FIELD_NUMBER: _ClassVar[int]
     HAS_RETENTION_FIELD_NUMBER: _ClassVar[int]
     LACKS_TIE_BREAKER_FIELD_NUMBER: _ClassVar[int]
     UNREACHED_FIELD_NUMBER: _ClassVar[int]
@@ -152,13 +151,12 @@ class Profile(_message.Message):
     version_wait_s: float
     wall_ms: int
     corrupt_check_s: float
-    keeps_history: bool
     has_retention: bool
     lacks_tie_breaker: bool
     unreached: _containers.RepeatedScalarFieldContainer[int]
     has_users: bool
     candidacy: Candidacy
-    def __init__(self, quota_bytes: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., room_bytes: _Optional[float] = ..., retention_s: _Optional[float] = ..., retention_revisions: _Optional[float] = ..., limits_history: _Optional[bool] = ..., voters: _Optional[int] = ..., version_wait_s: _Optional[float] = ..., wall_ms: _Optional[int] = ..., corrupt_check_s: _Optional[float] = ..., keeps_history: _Optional[bool] = ..., has_retention: _Optional[bool] = ..., lacks_tie_breaker: _Optional[bool] = ..., unreached: _Optional[_Iterable[int]] = ..., has_users: _Optional[bool] = ..., candidacy: _Optional[_Union[Candidacy, _Mapping]] = ...) -> None: ...
+    def __init__(self, quota_bytes: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., room_bytes: _Optional[float] = ..., retention_s: _Optional[float] = ..., retention_revisions: _Optional[float] = ..., limits_history: _Optional[bool] = ..., voters: _Optional[int] = ..., version_wait_s: _Optional[float] = ..., wall_ms: _Optional[int] = ..., corrupt_check_s: _Optional[float] = ..., has_retention: _Optional[bool] = ..., lacks_tie_breaker: _Optional[bool] = ..., unreached: _Optional[_Iterable[int]] = ..., has_users: _Optional[bool] = ..., candidacy: _Optional[_Union[Candidacy, _Mapping]] = ...) -> None: ...
 
 class Candidacy(_message.Message):
     __slots__ = ("priority", "quorum_s_min", "quorum_s_max", "reached", "declines", "transfers")

@@ -32,7 +32,7 @@ def with_founding_flags(config: ServerConfig, *, join: str) -> ServerConfig:
     if join or config.initial_cluster_state == "existing":
         return config
     if len(config.members_by_name) > 1:
-        # A local test cluster has no flags to edit, and also runs releases without `auto`.
+        # A local test cluster has no flags to edit.
         is_local = os.environ.get(LOCAL_CLUSTER_VARIABLE) == config.initial_cluster_token
         return replace(config, starts_as_new=config.initial_cluster_state == "new" and not is_local)
     return replace(config, founded_ids=(config.cluster_id, config.cluster_id_of_urls))

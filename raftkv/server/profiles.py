@@ -34,7 +34,6 @@ def profile_of(config: ServerConfig) -> Profile:
         retention_s=inf if config.auto_compaction_revisions else retention_s,
         retention_revisions=config.auto_compaction_revisions or inf,
         limits_history=config.limit_history or not config.keeps_history,
-        keeps_history=config.keeps_history,
         has_retention=has_retention,
         corrupt_check_s=config.corrupt_check_time_s or inf,
         voters=config.voters or 0,

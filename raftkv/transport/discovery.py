@@ -43,7 +43,6 @@ from raftkv.transport.handshake import Histories, other_cluster
 from raftkv.transport.link import PeerLink
 from raftkv.transport.peer_calls import call_peer, peer_rpc, remaining_s
 from raftkv.transport.peer_stream import MESSAGE_BYTES_MAX, NotConnected
-from raftkv.version import NAMED_SENDERS
 
 log = logging.getLogger("raftkv.transport")
 
@@ -352,15 +351,11 @@ class Discovery:
         try:
             if self._lead is None:
                 raise Unavailable(LEADER_CHANGED, outcome=Outcome.NOT_APPLIED)
-            table = await self._lead(request.change, remaining_s(call, LEAD_WAIT_S), self._is_member(request.sender))
+            is_member = self._histories.is_known(request.sender)
+            table = await self._lead(request.change, remaining_s(call, LEAD_WAIT_S), is_member)
         except RequestError as error:
             return peer_pb2.ChangeMembersResponse(failure=wire.encode_error(error))
         return peer_pb2.ChangeMembersResponse(done=table)
-
-    def _is_member(self, sender: peer_pb2.Hello) -> bool:
-        """While a member of release 0.14 is connected, any sender might be that member."""
-        has_old_peer = any(link.is_connected and link.version_known < NAMED_SENDERS for link in self._links())
-        return has_old_peer or self._histories.is_known(sender)
 
 
 def _is_survivor(theirs: peer_pb2.Roster, own: peer_pb2.Roster, link: PeerLink) -> bool:

@@ -64,7 +64,7 @@ def test_the_member_of_an_unsupported_release_keeps_running_and_the_worker_names
     old_member = member_process_in(home)
 
     with raftkv.member(home) as kv:
-        wait_for(lambda: "Deploy raftkv 0.14 first" in caplog.text, "the remedy")
+        wait_for(lambda: f"Deploy raftkv {OLDEST_RELEASE} first" in caplog.text, "the remedy")
         kv.put("k", "v")
 
     assert (old_worker.ask(), member_process_in(home)) == ("1", old_member)

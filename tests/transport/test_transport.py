@@ -46,7 +46,7 @@ from raftkv.transport.events import (
 from raftkv.transport.handshake import Handshake
 from raftkv.transport.link import FRAME_BYTES_MAX
 from raftkv.transport.snapshot_stream import SNAPSHOT_PATH, send_snapshot
-from raftkv.version import CLUSTER_VERSION, CLUSTER_VERSION_MIN
+from raftkv.version import CLUSTER_VERSION, CLUSTER_VERSION_MIN, OLDEST_RELEASE
 from tests.support import WAIT_S, eventually, free_port
 from tests.transport.histories import OneHistory
 
@@ -274,7 +274,7 @@ async def test_a_peer_of_an_unsupported_release_is_not_told_to_stop(tmp_path, mo
 
     monkeypatch.setattr(Handshake, "hello", hello_of_both)
     async with peers(tmp_path) as both:
-        await eventually(lambda: "upgrade all members to 0.14 first" in caplog.text)
+        await eventually(lambda: f"upgrade all members to {OLDEST_RELEASE} first" in caplog.text)
 
         assert not both[1 - old].transport.versions_known()
         assert not any(peer.disowned for peer in both)
@@ -472,7 +472,10 @@ async def test_a_peer_of_another_cluster_is_refused(tmp_path: Path) -> None:
         (peer_pb2.Hello(protocol_version=1, cluster_id=7, sender=1, receiver=2), "sent no data ID"),
         (peer_pb2.Hello(), "protocol version 0"),
         (hello_of(1, 2, protocol_lowest=6, protocol_highest=7), "supports protocols 6 to 7"),
-        (hello_of(1, 2, cluster_version_highest=CLUSTER_VERSION_MIN - 1), "upgrade all members to 0.14 first"),
+        (
+            hello_of(1, 2, cluster_version_highest=CLUSTER_VERSION_MIN - 1),
+            f"upgrade all members to {OLDEST_RELEASE} first",
+        ),
     ],
 )
 async def test_an_unknown_peer_is_refused_with_the_reason(tmp_path: Path, hello: peer_pb2.Hello, reason: str) -> None:

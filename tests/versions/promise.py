@@ -13,7 +13,9 @@ from tests.versions.programs.interface import NEEDS
 
 Interface = dict[str, list[str]]
 
-INTENDED_CHANGES: Final[dict[str, str]] = {}
+INTENDED_CHANGES: Final[dict[str, str]] = {
+    "raftkv.peer.Profile no longer has keeps_history = 15 of type 8": "the last release does not read it",
+}
 """Each break that the next release has on purpose, as `breaks` words it, with its reason. Empty this after a release.
 
 docs/upgrading.md says which changes a release may have, and each one needs a line there.

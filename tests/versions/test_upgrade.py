@@ -76,15 +76,16 @@ async def test_after_a_complete_upgrade_an_old_node_is_refused_if_the_cluster_ve
     assert identities(cluster) == ids
 
 
-def test_a_new_leader_raises_version_12_beside_the_release_and_can_return_to_it(
+def test_a_new_leader_raises_an_old_version_beside_the_release_and_can_return_to_it(
     last_release, current_version, tmp_path
 ):
     """The absent n3 holds the release at the version with which the cluster was created."""
-    at_12 = "import runpy, raftkv.version as v; v.CLUSTER_VERSION = 12; runpy.run_module('raftkv', run_name='__main__')"
-    command = [*last_release.python, "-c", at_12, "serve"]
+    old = CLUSTER_VERSION_MIN - 1
+    held = f"import runpy, raftkv.version as v; v.CLUSTER_VERSION = v.CLUSTER_VERSION_MIN = {old}"
+    command = [*last_release.python, "-c", f"{held}; runpy.run_module('raftkv', run_name='__main__')", "serve"]
     with LocalCluster.temporary(proxy=False, command=command, parent=tmp_path) as cluster:
         cluster.up()
-        wait_for_cluster_version(cluster.endpoints.values(), 12)
+        wait_for_cluster_version(cluster.endpoints.values(), old)
         cluster.kill(*cluster.names)
         endpoints = [cluster.endpoint("n1"), cluster.endpoint("n2")]
         cluster.use_command("n1", [*current_version.serve, "--election-timeout=5000"])  # So n2 leads first.
@@ -94,7 +95,7 @@ def test_a_new_leader_raises_version_12_beside_the_release_and_can_return_to_it(
         with raftkv.connect(endpoints[0], timeout=DEADLINE_S, prefer_leader=False) as kv:
             with kv.lock("turn"):
                 kv.increment("n")
-            assert cluster_versions(endpoints) == {12}
+            assert cluster_versions(endpoints) == {old}
             kv.move_leader(status_of(endpoints[0]).header.member_id, endpoint=endpoints[1])
             wait_for_cluster_version(endpoints, CLUSTER_VERSION_MIN)
             kv.increment("n")

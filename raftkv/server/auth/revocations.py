@@ -1,8 +1,7 @@
 """Revokes the tokens of users who have logged out.
 
-This member refuses such a token at once. The others do so when they apply its `SignOut`, which needs a quorum, and
-members that all support this command (the cluster version `SIGN_OUT`). The member proposes it until it is applied, or
-the token has expired.
+This member refuses such a token at once. The others do so when they apply its `SignOut`, which needs a quorum. The
+member proposes it until it is applied, or the token has expired.
 """
 
 from __future__ import annotations
@@ -17,15 +16,12 @@ from raftkv.node import Node
 from raftkv.pb import store_pb2
 from raftkv.state.auth import THE_NODE
 from raftkv.state.auth.tokens import Tokens
-from raftkv.version import SIGN_OUT
 
 log = logging.getLogger("raftkv.server")
 
 PROPOSE_S: Final = 5.0
 RETRY_S: Final = 0.5
-NOT_REVOKED_YET: Final = (
-    "raftkv: this member refuses the token, and revokes it at the others when it has a quorum and all are upgraded"
-)
+NOT_REVOKED_YET: Final = "raftkv: this member refuses the token, and revokes it at the others when it has a quorum"
 
 
 class Revocations:
@@ -50,13 +46,12 @@ class Revocations:
         except TimeoutError:
             raise Unavailable(NOT_REVOKED_YET, outcome=Outcome.UNKNOWN) from None
 
-    async def run(self, cluster_version: Callable[[], int]) -> None:
+    async def run(self) -> None:
         """Propose the revocations, until the task is cancelled."""
         while True:
             await self._has_pending.wait()
             for digest in list(self._pending):
-                if cluster_version() >= SIGN_OUT:
-                    await self._propose(digest)
+                await self._propose(digest)
                 if self._tokens().find(digest) is None:
                     self._pending.pop(digest).set()
             if self._pending:

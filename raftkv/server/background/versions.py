@@ -52,15 +52,6 @@ class ClusterVersion:
         self._supported_since: float | None = None
         self._had_empty_log = not node.raft.last_index
 
-    @property
-    def present(self) -> int:
-        """The cluster version in this node's applied state, which might lag behind the leader's."""
-        return self._present()
-
-    def is_undecided(self, version: int) -> bool:
-        """Return whether the cluster is still below `version`, although every connected member supports it."""
-        return self._present() < version and min(self._known().values()) >= version
-
     async def run(self) -> None:
         """Raise the cluster version until it is the highest that this program supports, or until the node stops."""
         before = self._present()
@@ -98,11 +89,8 @@ class ClusterVersion:
             async with asyncio.timeout(POLL_INTERVAL_S):
                 await self._node.leader_changed()
 
-    def _known(self) -> dict[NodeId, int]:
-        return {**self._peers(), self._node.raft.node_id: CLUSTER_VERSION}
-
     def _common(self) -> int:
-        known = self._known()
+        known = {**self._peers(), self._node.raft.node_id: CLUSTER_VERSION}
         return min((known.get(member.ID, 0) for member in self._node.members), default=0)
 
     async def _raise(self, version: int) -> None:

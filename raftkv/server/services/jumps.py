@@ -7,18 +7,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.errors import FailedPrecondition, InvalidArgument, Outcome, Unavailable
+from raftkv.errors import FailedPrecondition, InvalidArgument
 from raftkv.node import Node
 from raftkv.pb import paths, rpc_pb2, store_pb2
-from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.responses import submit_command
 from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine.jumps import WRONG_CLOCK, JumpOptions, revision_by_clock
-from raftkv.version import KNOWN_SOURCES
 
-RAISING_VERSION: Final = "raftkv: the cluster is about to raise its version"
 REVISION_MAX: Final = 2**62
 """Leaves room for later writes and jumps in 63 bits."""
 
@@ -26,9 +23,8 @@ REVISION_MAX: Final = 2**62
 class JumpService:
     """Implements the method SkipRevisions."""
 
-    def __init__(self, node: Node, versions: ClusterVersion) -> None:
+    def __init__(self, node: Node) -> None:
         self._node = node
-        self._versions = versions
 
     def methods(self) -> dict[str, Serve]:
         return {paths.SKIP_REVISIONS: self.skip}
@@ -39,16 +35,12 @@ class JumpService:
         Raises:
             InvalidArgument: the revision is too high.
             FailedPrecondition: the clock of this member is wrong.
-            Unavailable: the cluster is about to raise its version.
         """
         if request.revision_min > REVISION_MAX:
             raise InvalidArgument(f"raftkv: revision {request.revision_min}; allowed: up to {REVISION_MAX}")
-        # From the cluster version `KNOWN_SOURCES` on, a jump records the ID of the source.
-        if self._versions.is_undecided(KNOWN_SOURCES):
-            raise Unavailable(RAISING_VERSION, outcome=Outcome.NOT_APPLIED)
         # `JumpOptions` has the options of a jump. By default, a jump also ends all leases.
         jump = JumpOptions(keeps_leases=True).jump(revision_min=request.revision_min)
-        jump.source = request.source if self._versions.present >= KNOWN_SOURCES else 0
+        jump.source = request.source
         jump.revision_by_clock = revision_by_clock(wall_clock_ms())
         if not jump.revision_by_clock:
             raise FailedPrecondition(f"raftkv: {WRONG_CLOCK} on {self._node.name_of(self._node.raft.node_id)}")

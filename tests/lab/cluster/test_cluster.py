@@ -31,6 +31,8 @@ NOT_A_SERVER = (sys.executable, "-c", "import sys; print('cannot: no such thing'
 NEVER_READY = (sys.executable, "-c", "import time; print('thinking', flush=True); time.sleep(60)")
 RAISES_LATE = """
 import asyncio, runpy
+from raftkv import version
+version.CLUSTER_VERSION_MIN = version.CLUSTER_VERSION - 1
 from raftkv.server.background.versions import ClusterVersion
 
 async def run_late(self, run=ClusterVersion.run):

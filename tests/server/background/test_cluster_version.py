@@ -15,10 +15,17 @@ from raftkv.pb import store_pb2
 from raftkv.raft import RoleName
 from raftkv.server.background.versions import ClusterVersion
 from raftkv.state.auth import Caller
-from raftkv.version import CLUSTER_VERSION, CLUSTER_VERSION_MIN
+from raftkv.version import CLUSTER_VERSION_MIN
 from tests.support import eventually, moved_clock
 
 DAY_S = 86_400.0
+NEXT_VERSION = CLUSTER_VERSION_MIN + 1
+
+
+@pytest.fixture(autouse=True)
+def release_with_a_new_version(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Not every release adds a cluster version."""
+    monkeypatch.setattr("raftkv.server.background.versions.CLUSTER_VERSION", NEXT_VERSION)
 
 
 class Leader:
@@ -52,7 +59,7 @@ async def test_an_upgraded_cluster_keeps_its_version_until_the_time_to_go_back_i
 
     pass_time(60)
 
-    await eventually(lambda: leader.version == CLUSTER_VERSION)
+    await eventually(lambda: leader.version == NEXT_VERSION)
     await running
 
 
@@ -66,7 +73,7 @@ async def version_after_one_look(leader: Leader, versions: ClusterVersion) -> in
 
 @pytest.mark.parametrize(
     ("last_index", "leader_changes", "expected"),
-    [(0, 1, CLUSTER_VERSION), (0, 2, 1), (9, 1, 1)],
+    [(0, 1, NEXT_VERSION), (0, 2, 1), (9, 1, 1)],
     ids=["a founder", "a member that has joined", "a member that replays its log"],
 )
 async def test_only_the_first_leader_of_a_cluster_does_not_wait(last_index, leader_changes, expected):
@@ -78,7 +85,7 @@ async def test_only_the_first_leader_of_a_cluster_does_not_wait(last_index, lead
 @pytest.mark.parametrize(
     ("peers", "expected"),
     [
-        ({2: CLUSTER_VERSION}, CLUSTER_VERSION),
+        ({2: NEXT_VERSION}, NEXT_VERSION),
         ({2: CLUSTER_VERSION_MIN}, CLUSTER_VERSION_MIN),
         ({}, CLUSTER_VERSION_MIN),
     ],

@@ -70,12 +70,6 @@ def new_token(url: str) -> str:
     return str(Http(url).post("/v3/auth/authenticate", ROOT).json["token"])
 
 
-def wait_for_cluster_version(url: str) -> None:
-    """A new cluster raises its version soon after the start. Until then, it can neither revoke a login nor move it."""
-    login = Http(url).post("/v3/auth/authenticate", ROOT, {"Grpc-Metadata-Raftkv-Revocable": "1"})
-    wait_for(lambda: Http(url).post("/page/log-out", {}, {"Authorization": login.json["token"]}).status == 200)
-
-
 def status_with(token: str, url: str) -> int:
     return (
         Http(url).post("/v3/kv/range", {"key": b64(b"secret"), "serializable": True}, {"Authorization": token}).status
@@ -155,27 +149,11 @@ def test_logging_out_leaves_nothing_of_the_user(browser: Browser, guarded: str) 
 
 
 @needs("chromium", "chromedriver")
-def test_a_token_that_a_page_of_0_14_brings_in_the_address_is_dropped_and_revoked(
-    browser: Browser, guarded: str
-) -> None:
-    wait_for_cluster_version(guarded)
-    token, other = new_token(guarded), new_token(guarded)
-
-    browser.go(f"{guarded}/#keys?key=secret&user=root&login={token}")
-
-    browser.see("#login", "user")
-    assert browser.url == f"{guarded}/#keys?key=secret"
-    wait_for(lambda: status_with(token, guarded) == 401)
-    assert status_with(other, guarded) == 200
-
-
-@needs("chromium", "chromedriver")
 @pytest.mark.parametrize("is_answered", [False, True])
 def test_an_ended_login_keeps_the_draft_but_not_the_stored_value_of_its_conflict(
     browser: Browser, guarded: str, is_answered: bool
 ) -> None:
     http, root = Http(guarded), {"Authorization": new_token(guarded)}
-    wait_for_cluster_version(guarded)
     http.post("/v3/kv/put", {"key": b64(b"shared"), "value": b64(b"first")}, root)
     browser.go(f"{guarded}/#keys?key=shared")
     log_in(browser, ROOT)
@@ -227,7 +205,6 @@ def test_a_log_out_in_the_tab_of_another_member_ends_the_first_tab_too(browser: 
         cluster.up()
         url = url_of(cluster, "n1")
         enable_auth(Http(url))
-        wait_for_cluster_version(url)
         browser.go(url)
         log_in(browser, ROOT)
         browser.see("h1", "leads")
@@ -351,7 +328,6 @@ def test_a_login_survives_a_failover_and_ends_at_both_members(browser: Browser, 
     with LocalCluster.temporary(proxy=False, parent=tmp_path) as cluster:
         cluster.up()
         enable_auth(Http(f"http://{cluster.endpoint('n1')}"))
-        wait_for_cluster_version(url_of(cluster, "n1"))
         browser.go(f"http://{cluster.endpoint('n1')}/#elections?key=a/b")
         log_in(browser, ROOT)
         browser.see("h1", "leads")

@@ -40,17 +40,6 @@ LOCAL_CHOICES = {
     "mvcc.work_limit": {"WORK_SLICE_KEYS": [1, 3, 7, 1000], "STEP_KEYS": [1, 1000], "FIRST_KEYS": [1, 8]},
 }
 WEIGHTS = random_log.OTHER_WEIGHTS | random_log.KEY_WEIGHTS | {"delete_range": 30, "compaction": 4}
-NEW_LIMITS = {
-    "auth.tokens": {"TOKENS_MAX": 4},
-    "machine.sessions": {
-        "SMALL_ANSWER_BYTES_MAX": 100,
-        "LARGE_ANSWERS_BYTES_MAX": 1200,
-        "SESSIONS_BYTES_MAX": 7000,
-        "UNUSED_SESSIONS_KEPT": 1,
-        "FEW_RESULTS": 3,
-    },
-}
-"""The last release lacks these, so `random_log.LIMITS` cannot have them yet."""
 MORE_SEEDS = [pytest.param(seed, marks=[pytest.mark.long, pytest.mark.before_release]) for seed in range(2, 30)]
 
 
@@ -165,7 +154,7 @@ def stored_by(machine):
 
 def run(path, seed, cluster_version):
     rng = random.Random(seed)
-    with constants(random_log.LIMITS), constants(NEW_LIMITS), ExitStack() as stack:
+    with constants(random_log.LIMITS), ExitStack() as stack:
         members = [stack.enter_context(closing(Member(path / name, rng))) for name in "abc"]
         log = SharedLog(stack.enter_context(closing(open_machine(path / "first"))), seed, members)
         log.begin(cluster_version)

@@ -106,14 +106,8 @@ def attribute_facts(stub: str) -> list[str]:
     return ["is an attribute", *([f"has the type {type_text(annotation)}"] if annotation else [])]
 
 
-def hidden_members(cls: type, manual) -> set[str]:
-    if hasattr(manual, "hidden_members"):
-        return manual.hidden_members(cls)
-    return manual.internal_members(cls) if cls.__module__.startswith("raftkv.client") else set()  # 0.11
-
-
 def class_parts(name: str, cls: type, manual) -> Parts:
-    hidden = hidden_members(cls, manual)
+    hidden = manual.hidden_members(cls)
     if issubclass(cls, Enum):
         yield name, [f"has {one.name} = {one.value!r}" for one in cls if one.name not in hidden]
         return
@@ -135,7 +129,7 @@ def class_parts(name: str, cls: type, manual) -> Parts:
 
 def named_parts(name: str, target, manual) -> Parts:
     if inspect.ismodule(target):
-        for member in manual.public_names(target) if hasattr(manual, "public_names") else target.__all__:  # 0.11
+        for member in manual.public_names(target):
             yield from named_parts(f"{name}.{member}", getattr(target, member), manual)
     elif inspect.isclass(target) and target.__module__.startswith("raftkv."):
         yield from class_parts(name, target, manual)

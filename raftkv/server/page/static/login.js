@@ -20,15 +20,10 @@ delete brought.user;
 delete brought.token;
 if (location.pathname === "/page/continue") history.replaceState(null, "", `/${location.hash}`);
 
-// During an upgrade, a page of 0.14 moves here with its token in the address, which the browser has stored by now.
-const [, safeFragment, exposedToken] = /^(.*)&user=[^&]*&login=(.+)$/.exec(location.hash) ?? [];
-if (exposedToken) history.replaceState(null, "", safeFragment);
-
 let login = stored();
 let isNeeded = false;
 let wasAdmitted = false;
 let isLeaving = false;
-let isContinuable = false;
 let hasDraft = () => false;
 
 /** The mark of this login in the tab's history. No page can delete earlier entries, whose addresses can name keys. */
@@ -47,17 +42,12 @@ export const token = () => login.token;
 /** Whether the node refuses this page until the user logs in. */
 export const isLoginNeeded = () => isNeeded;
 
-/** Note that all members can take over a login. */
-export function allowContinuing() {
-  isContinuable = true;
-}
-
 /** Open the page of another member, in this tab or a new one. The token travels in a form, because browsers store addresses. */
 export function continueAt(url, fragment, { inNewTab = false } = {}) {
   if (isLeaving) return;
   if (!inNewTab) sessionStorage.removeItem(STORED);
   const isAsSafe = location.protocol === "http:" || url.startsWith("https:");
-  if (!(login.token && isAsSafe && isContinuable)) {
+  if (!(login.token && isAsSafe)) {
     if (inNewTab) open(`${url}/${fragment}`, "_blank", "noopener");
     else location.replace(`${url}/${fragment}`);
     return;
@@ -133,7 +123,6 @@ function startOver() {
 /** Connect the dialog and the header. `authenticate(name, password)` returns a token, and `revoke(token)` ends it. */
 export function offerLogin({ authenticate, revoke, drafts }) {
   hasDraft = drafts.hasDraft;
-  if (exposedToken) revoke(exposedToken).catch(console.debug); // The member keeps trying until the upgrade is finished.
 
   /** The tab forgets the token first, because the user might close it during the request. */
   async function changeUser(next) {

@@ -13,7 +13,7 @@ import { followFaults } from "./faults.js";
 import { showFolder } from "./folders.js";
 import { mayMove, showKey, showKeyRights } from "./keys.js";
 import "./leases.js";
-import { allowContinuing, offerLogin } from "./login.js";
+import { offerLogin } from "./login.js";
 import { showMembers, showState, showUnknown } from "./members.js";
 import { scrollToSection } from "./position.js";
 import { followRights } from "./rights.js";
@@ -67,4 +67,4 @@ followAddress({
     showKey(place, earlier);
   },
 });
-follow({ cluster: showCluster, continuable: allowContinuing, stories: showStories, unknown: showUnknown });
+follow({ cluster: showCluster, stories: showStories, unknown: showUnknown });
