@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import socket
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -12,6 +13,7 @@ from typing import Any
 
 import grpc
 import pytest
+import uvloop
 
 from raftkv.client.transport import channel as channel_module
 from raftkv.client.transport.channel import Channel
@@ -209,6 +211,22 @@ async def test_an_abandoned_connection_attempt_logs_no_error() -> None:
     silent.close()
     assert callers
     assert not complaints
+
+
+@pytest.mark.parametrize("turns", range(12))
+def test_a_connection_attempt_on_uvloop_ends_whenever_it_is_cancelled(turns: int) -> None:
+    """Closing a client waits for its attempts. A joining node closes two before it starts."""
+
+    async def has_ended(port: int) -> bool:
+        connecting = asyncio.create_task(Channel.connect(f"127.0.0.1:{port}", None))
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        connecting.cancel()
+        await asyncio.wait([connecting], timeout=WAIT_S)
+        return connecting.cancelled()
+
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        assert uvloop.run(has_ended(silent.getsockname()[1]))
 
 
 @pytest.mark.parametrize("server_end", ["abort", "close", "none"])

@@ -237,7 +237,8 @@ class Channel(asyncio.Protocol):
             await _let_close()
             raise NotConnected(reason_of(error, tls=target.is_secure)) from None
         except asyncio.CancelledError:
-            await channel.abort()
+            # Do not wait for `connection_lost`: uvloop omits it if `create_connection` is cancelled in its last step.
+            channel._abort()
             await _let_close()
             raise
         return channel
@@ -320,14 +321,14 @@ class Channel(asyncio.Protocol):
             close_once(self._transport)
             if not self._gone.done():
                 await asyncio.wait([self._gone], timeout=CLOSE_S)
-            await self.abort()
+            self._abort()
+            await asyncio.wait([self._gone])
 
-    async def abort(self) -> None:
+    def _abort(self) -> None:
         """Close the connection at once, without sending the remaining data."""
         self._is_open = False
         if hasattr(self, "_transport"):
             self._transport.abort()
-            await asyncio.wait([self._gone])
 
     def flush(self) -> None:
         """Send buffered data."""
