@@ -50,7 +50,22 @@ def test_many_small_uploads_are_limited_too() -> None:
     while budget.reservation(Use.UPLOADS).try_add(SMALL_BYTES):
         pass
 
-    assert budget.used_bytes == 208 * MIB
+    assert budget.used_bytes == 72 * MIB
+
+
+@pytest.mark.parametrize(("size_mib", "uploads_mib"), [(100, 50), (4000, 64)])
+def test_uploads_take_half_of_the_budget_but_no_more_than_the_write_queue(size_mib: int, uploads_mib: int) -> None:
+    budget = budget_of(size_mib * MIB)
+
+    while budget.reservation(Use.UPLOADS).try_add(MIB):
+        pass
+
+    assert budget.used_bytes == uploads_mib * MIB
+    assert budget.has_room(Use.UPLOADS, SMALL_BYTES)
+
+
+def test_a_lone_upload_may_exceed_the_write_queue() -> None:
+    assert budget_of().has_room(Use.UPLOADS, 65 * MIB)
 
 
 def test_one_read_at_a_time_may_take_the_whole_budget() -> None:

@@ -26,9 +26,8 @@ from raftkv.errors import TOO_MANY_REQUESTS, ResourceExhausted
 from raftkv.node.requests.deadlines import Reply
 from raftkv.pb import rpc_pb2
 from raftkv.state.auth import ANONYMOUS, Caller
+from raftkv.system.memory_budget import QUEUE_BYTES_MAX
 
-QUEUE_BYTES_MAX: Final = 64 * 1024 * 1024
-"""A request that does not fit into the queue fails with ResourceExhausted, unless the queue is empty."""
 CROWDED_S: Final = 0.03
 """The queue is *crowded* if it has not been empty for this time."""
 QUIET_BYTES_MAX: Final = 8 << 10
