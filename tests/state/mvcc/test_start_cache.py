@@ -11,6 +11,7 @@ import os
 import random
 import shutil
 import signal
+import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
@@ -177,6 +178,19 @@ def test_a_damaged_cache_is_deleted(state, share, damage, caplog) -> None:
     assert index_of(state, with_cache=True) == expected
     assert "is not used" in caplog.text
     assert not (state / "scratch" / CACHE_FILE).exists()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("change", "is_used"), [("", True), ("lmdb.version = lambda **_: (0, 9, 1)", False)])
+def test_only_the_same_version_of_lmdb_uses_a_cache(state, change, is_used) -> None:
+    program = f"""import lmdb, pathlib, sys
+{change}
+from raftkv.state.mvcc.start_cache import read_cache
+read_cache(pathlib.Path(sys.argv[1]))"""
+
+    done = subprocess.run([sys.executable, "-c", program, state], capture_output=True, text=True, check=False)
+
+    assert (done.returncode == 0, "another format" in done.stderr) == (is_used, not is_used), done.stderr
 
 
 @pytest.mark.parametrize("own_values", [(), (b"1",), (b"2", b"1"), (b"2", b"1", b"3")])
