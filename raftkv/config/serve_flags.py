@@ -241,12 +241,14 @@ GENERAL: Final = (
     ServeFlag(
         "--keep-revision",
         SWITCH,
-        "With --force-new-cluster: do not raise the revision. If writes are lost, fencing tokens then repeat.",
+        "With --force-new-cluster, or for a copy of a single voter's files: do not raise the revision. If writes are "
+        "lost, fencing tokens then repeat.",
     ),
     ServeFlag(
         "--keep-leases",
         SWITCH,
-        "With --force-new-cluster: let clients renew their leases. If writes are lost, a lock can then have two holders.",
+        "With --force-new-cluster, or for a copy of a single voter's files: let clients renew their leases. If writes "
+        "are lost, a lock can then have two holders.",
     ),
     ServeFlag(
         "--bump-revision",

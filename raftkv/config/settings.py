@@ -114,9 +114,10 @@ class ServerConfig:
     tie_breaker_login_file: Path | None = None
     force_new_cluster: bool = False
     keep_revision: bool = False
-    """It and the next three have no effect without `force_new_cluster`, so that they can stay in a file of flags."""
+    """It and `keep_leases` apply to `force_new_cluster`, and to an only voter that starts from a copy of its files."""
     keep_leases: bool = False
     bump_revision: int = 0
+    """It and `mark_compacted` have no effect without `force_new_cluster`, so that they can stay in a file of flags."""
     mark_compacted: bool = False
     skip_entry: str = ""
     auto_rebuild: bool = True

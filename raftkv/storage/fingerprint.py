@@ -9,7 +9,7 @@ and the log play no part, because defragmentations and snapshots replace their f
 tag again and again. An older copy then has a folder that the directory lacks, which every tool must create. A rename is
 atomic, and leaves the file alone, so no crash makes an original look like a copy.
 
-A copy of a whole disk or file system keeps the fingerprint. For a planned move, the operator deletes it in the copy.
+A copy of a whole disk or file system keeps the fingerprint.
 """
 
 from __future__ import annotations

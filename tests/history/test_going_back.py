@@ -9,6 +9,7 @@ yields its `board`, the state that its threads share.
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
 import signal
 import socket
@@ -16,6 +17,7 @@ import subprocess
 import sys
 import time
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
@@ -27,6 +29,7 @@ from raftkv.pb import paths
 from raftkv.version import CLUSTER_VERSION
 from tests.backup.world import backing_up, caller_at, wait_restored
 from tests.backup.world import raftkv as command
+from tests.server.gateway.http import Http
 from tests.server.process import READY_LOG_LINE, WAIT_S, servers_in
 from tests.support import wait_for
 
@@ -35,6 +38,7 @@ pytestmark = pytest.mark.long
 WAYS = ("snapshot", "backup", "force")
 PLANNED = ("--keep-revision", "--keep-leases")
 LOST_COUNT = 30
+CLOCK_OF_1970 = "import time; time.time_ns = time.monotonic_ns"
 
 
 class Store:
@@ -43,7 +47,7 @@ class Store:
     def __init__(self, servers, stack):
         self.servers, self.stack, self.directory = servers, stack, servers.directory
         self.first, self.second, self.peer = (f"http://127.0.0.1:{port}" for port in servers.ports(3))
-        self.node = None
+        self.node = self.environment = None
         self.start()
         with caller_at([self.first]) as caller:
             wait_for(lambda: caller.call(paths.STATUS).clusterVersion == CLUSTER_VERSION)
@@ -53,7 +57,18 @@ class Store:
             self.node.kill()
         urls = f"{self.second},{self.first}" if has_second else self.first
         self.node = self.servers.run(
-            *("--name", "n1", "--data-dir", "n1", "--listen-peer-urls", self.peer, "--listen-client-urls", urls, *flags)
+            *(
+                "--name",
+                "n1",
+                "--data-dir",
+                "n1",
+                "--listen-peer-urls",
+                self.peer,
+                "--listen-client-urls",
+                urls,
+                *flags,
+            ),
+            environment=self.environment,
         )
         self.node.wait_for(READY_LOG_LINE)
 
@@ -217,11 +232,7 @@ def test_clients_of_a_planned_move_keep_their_leases_and_revisions(store, way, c
 
     revision = application.kv.status().revision
 
-    if way == "copy":
-        shutil.rmtree(store.directory / "saved/fingerprint")
-        store.go_back(way)
-    else:
-        store.start() if way == "restart" else store.go_back(way, *PLANNED)
+    store.start() if way == "restart" else store.go_back(way, *PLANNED)
 
     assert store.client().put("a/key", "new").revision <= revision + 2  # The holder might sign its key.
     application.receive("new")
@@ -231,6 +242,39 @@ def test_clients_of_a_planned_move_keep_their_leases_and_revisions(store, way, c
     )  # Renewed.
     application.lock.require()
     assert "gone back" not in caplog.text
+
+
+def test_a_moved_node_needs_its_flags_only_once(store):
+    store.save("copy")
+    store.go_back("copy", *PLANNED)
+
+    assert any("remove --keep-revision and --keep-leases" in line for line in store.node.lines)
+    expect_the_same_timeline(store, store.start)
+
+
+@pytest.mark.parametrize("flag", PLANNED)
+def test_each_flag_of_a_move_leaves_the_other_protection_of_a_copy(store, flag):
+    http = Http(store.first)
+    lease = {"ID": http.post("/v3/lease/grant", {"TTL": 300}).json["ID"]}
+    revision = store.write(1)
+    store.save("copy")
+
+    store.go_back("copy", flag)
+
+    assert (store.write(1) == revision + 1) is (flag == "--keep-revision")
+    assert ("TTL" in http.post("/v3/lease/keepalive", lease).json["result"]) is (flag == "--keep-leases")
+
+
+def test_a_copy_serves_with_higher_revisions_on_a_host_without_a_clock(store):
+    (store.directory / "sitecustomize.py").write_text(CLOCK_OF_1970)
+    store.environment = {"PYTHONPATH": f"{store.directory}{os.pathsep}{Path(__file__).parents[2]}"}
+    for _ in range(2):
+        store.save("copy")
+        lost_revision = store.write(LOST_COUNT)
+
+        assert "which is wrong" in store.go_back("copy")
+
+        assert store.write(1) > lost_revision
 
 
 def shell(store, line):
