@@ -28,6 +28,7 @@ from raftkv.cli.serve.etcd_flags import FALSE, Given, is_on
 from raftkv.cli.serve.protection import first_lost, refuse_bitnami_login, refuse_misspelt
 from raftkv.cli.text_input import NO_BREAK_SPACE, NOT_UTF8, as_text, bad_line, likely_cause
 from raftkv.errors import ConfigError
+from raftkv.system.variables import setting_in
 
 PREFIXES = ("RAFTKV_", "ETCD_")
 CONFIG_FILE = "--config-file"
@@ -75,8 +76,6 @@ WHOLE_DIGITS_MAX = 30
 
 _MARK = "\N{ZERO WIDTH NO-BREAK SPACE}"
 """The byte-order mark of an environment file can become part of the name of its first variable."""
-_QUOTED = re.compile(r"""^(["'])(.*)\1$""", re.DOTALL)
-"""Matches a value in quotes. Tools that read environment files can leave the quotes in the value of a variable."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,7 +176,7 @@ def from_environment(
         prefix = next((one for one in PREFIXES if variable.startswith(one)), None)
         if prefix is None:
             continue
-        value = _QUOTED.sub(r"\2", environment[variable].strip())
+        value = setting_in(environment[variable])
         name = names.get(variable.removeprefix(prefix))
         if name is None:
             if variable not in of_commands and not _OTHERS.fullmatch(variable):

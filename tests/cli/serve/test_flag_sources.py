@@ -132,6 +132,22 @@ def test_quotes_and_byte_order_marks_in_environment_variables_are_removed() -> N
     ]
 
 
+@pytest.mark.parametrize("text", ["a b # hall 2", "a b\t#hall", "a b #", '"a b" # "hall"', "a b# after quotes"])
+def test_a_comment_after_a_variable_is_no_part_of_its_value(text: str) -> None:
+    assert flags(RAFTKV_ZONE=text) == [("--zone", "a b")]
+
+
+@pytest.mark.parametrize(("text", "value"), [("rack #2", "rack #2"), ("a#b", "a#b"), ('"a # b"', "a # b")])
+def test_a_number_sign_that_begins_no_comment_stays_in_a_variable(text: str, value: str) -> None:
+    assert flags(RAFTKV_ZONE=text) == [("--zone", value)]
+
+
+def test_a_data_directory_with_a_comment_in_its_name_stays_in_use(tmp_path) -> None:
+    (tmp_path / "member # ssd").mkdir()
+
+    assert flags(RAFTKV_DATA_DIR=f"{tmp_path}/member # ssd") == [("--data-dir", f"{tmp_path}/member # ssd")]
+
+
 def test_an_unknown_environment_variable_is_reported_with_a_similar_name() -> None:
     variables = {"ETCD_LISTEN_CLIENT_URL": "x", "RAFTKV_INITIAL_CLUSTERS": "x", "ETCD_ZZZ": "x"}
 
