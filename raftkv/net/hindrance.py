@@ -31,6 +31,8 @@ class FailureKind(IntEnum):
     REJECTED = 9
     """Both nodes run, but one does not accept the other as a member of its cluster."""
     OLD_RELEASE = 10
+    OTHER_SECRET = 11
+    """The peer runs, but its certificate is not derived from this member's secret."""
 
     @classmethod
     def _missing_(cls, _value: object) -> FailureKind:

@@ -33,6 +33,7 @@ from raftkv.startup.bootstrap import (
     serves_another_cluster,
 )
 from raftkv.storage import Identity
+from raftkv.transport.dialing import FOREIGN_PEER
 
 JOIN_WAIT_S: Final = 10.0
 """Maximum time for a joining node to find a member whose member table already contains the new node."""
@@ -351,6 +352,11 @@ def _how_to_enter(config: ServerConfig, roster: peer_pb2.Roster) -> str:
 
 def _waits_for_all(config: ServerConfig, missing: dict[str, str]) -> str:
     start, reasons = f"waits for {', '.join(missing)}: {config.data_dir} has no data", "; ".join(missing.values())
+    if others := [name for name, reason in missing.items() if FOREIGN_PEER in reason]:
+        return (
+            f"{start}, and cannot connect ({reasons}). Create the secret only once, copy that file to all hosts, and "
+            f"restart {', '.join(others)} or this member with it"
+        )
     if all(WAS_CALLED in reason for reason in missing.values()):
         return f"{start}, and its cluster has run ({reasons}). Start the members that have data. {IF_ALL_ARE_EMPTY}"
     return (

@@ -175,7 +175,7 @@ async def _check_gone(members: list[rpc_pb2.Member], config: ServerConfig, tls: 
             "or stop these members permanently"
         )
     for name, answer in zip(asked, answers, strict=True):
-        if isinstance(answer, PeerError) and failure_kind_of(answer) is FailureKind.TLS:
+        if isinstance(answer, PeerError) and failure_kind_of(answer) in (FailureKind.TLS, FailureKind.OTHER_SECRET):
             raise ConfigError(
                 f"--force-new-cluster: {name} might still run, with another secret or other certificates ({answer}). "
                 "Give all members the same ones, or stop that process. If it is no member, restore a snapshot of this data"

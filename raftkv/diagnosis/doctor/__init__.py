@@ -16,7 +16,7 @@ the member for which writes are slowed down. `backups.py` checks a continuous ba
 limits and quotas. `symptoms.py` names what is wrong with a member that runs. `zone_loss.py` reports on a cluster in
 several zones, and `zone_advice.py` chooses the step that lets it survive each. `surroundings.py` names a member that
 continues without its name servers, certificate files or log. `protection.py` names open ports, empty passwords, and the
-certificates of clients that are about to expire.
+certificates of clients that are about to expire. `rotation.py` checks the steps of a rotation of the secret.
 
 `raftkv doctor`, `raftkv top` and the status page at `/` show the findings. A rolling restart checks the findings before
 it stops each node. All functions of the doctor are pure, and take plain values.

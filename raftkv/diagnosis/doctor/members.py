@@ -78,6 +78,10 @@ def _access_remedy(cluster: Cluster, member: Member) -> str:
             return CHECK_NETWORK
         case FailureKind.ONLY_PLAIN:
             return f"give {member.name} a certificate, and an https:// URL in --advertise-client-urls"
+        case FailureKind.TLS | FailureKind.HUNG_UP if any(one.secret.fingerprints for one in cluster.reports):
+            return (
+                f"{member.name} might have another secret than this command or its login: give all the same secret file"
+            )
         case FailureKind.TLS | FailureKind.HUNG_UP:
             return f"check the certificate of {member.name} (--cert-file), and those given here: --cacert, --cert, --key; or give --secret-file"
         case FailureKind.LOGIN:

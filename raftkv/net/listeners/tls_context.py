@@ -33,6 +33,10 @@ class ServerPair:
     key_flag: str = "--key-file"
 
 
+class SecretContext(ssl.SSLContext):
+    """A context for connections to peers that trusts only the CAs of the cluster's secret."""
+
+
 class _KeyIsEncrypted(Exception):
     pass
 
@@ -67,7 +71,8 @@ def make_client_context(config: TlsConfig, pair: ServerPair) -> ssl.SSLContext:
     Raises:
         ConfigError: a file is invalid; the message names its flag and the reason.
     """
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    kind = ssl.SSLContext if config.derived is None else SecretContext
+    context = kind(ssl.PROTOCOL_TLS_CLIENT)
     _choose_versions_and_suites(context, config)
     context.set_alpn_protocols(PROTOCOLS[:1])
     if config.client_cert_file and config.client_key_file:

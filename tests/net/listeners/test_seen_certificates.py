@@ -66,8 +66,9 @@ def test_a_certificate_for_a_day_counts_only_if_it_is_presented_in_its_last_tent
     assert member.ending(day=0.95) == member.ending(day=30) == ["late"]
 
 
-def test_a_login_is_not_reported():
-    seen, login = SeenCertificates(), Identity(common_name="shop.1", is_from_secret=True)
+@pytest.mark.parametrize("is_older", [None, False, True])
+def test_a_login_is_not_reported_as_a_certificate_and_so_raises_no_alert(is_older):
+    seen, login = SeenCertificates(), Identity(common_name="shop.1", is_from_secret=True, is_of_older_line=is_older)
 
     seen.opened(login)
     seen.closed(login)
