@@ -35,6 +35,11 @@ def is_login(content: bytes) -> bool:
     return _FIRST_LINE.encode() in content
 
 
+def user_in(content: bytes) -> str:
+    lines = (line for line in content.decode().splitlines() if line.startswith(_FIRST_LINE))
+    return next(lines, "").removeprefix(_FIRST_LINE).strip()
+
+
 def endpoints_in(content: bytes) -> tuple[str, ...]:
     lines = (line for line in content.decode().splitlines() if line.startswith(_ENDPOINTS))
     return tuple(next(lines, "").removeprefix(_ENDPOINTS).replace(",", " ").split())

@@ -1,9 +1,10 @@
 // The connection to the node that served the page. It decides whether the page is current, and moves to another member if not.
+// A page of `raftkv page` stays where it is, because the command changes the member.
 
 import { fragmentInView } from "./address.js";
 import { byId, duration, now, say } from "./dom.js";
 import { hasDraft } from "./editor.js";
-import { continueAt, isLoginNeeded } from "./login.js";
+import { continueAt, isLoginNeeded, isRelayed, relayRefusal } from "./login.js";
 import { refreshParts, SILENCE_MS } from "./parts.js";
 import { listen } from "./server.js";
 
@@ -20,6 +21,7 @@ let lostAt = Infinity; // The node counts as lost from this time, unless it answ
 let crowding = ""; // The message of a node that has no room for this page.
 let searchAt = 0;
 let elsewhere = null; // The URL of a member that has answered in the last search.
+let hasSearched = false;
 
 const isLost = () => now() >= lostAt;
 
@@ -47,7 +49,7 @@ async function untilVisible() {
 }
 
 function receive(show, name, data) {
-  show[name](data);
+  show[name]?.(data); // A member of another version can have other events.
   if (name !== "cluster") return;
   cluster = data;
   crowding = "";
@@ -69,18 +71,21 @@ function judge(show) {
   document.body.classList.toggle("stale", Boolean(why));
   if (why) show.unknown(why);
   refreshParts(why || (cluster.has_quorum ? "" : "no quorum"), cluster?.revision);
-  const silence = heardAt ? `This node has not answered for ${duration((now() - heardAt) / 1000)}.` : "This node has not answered.";
+  const silence = `${isRelayed ? "No member has" : "This node has not"} answered${heardAt ? ` for ${duration((now() - heardAt) / 1000)}` : ""}.`;
   byId("contact").className = isLost() ? "lost" : "";
-  say(byId("contact"), isLost() ? silence : why ? crowding : `served by ${cluster.by}`);
+  say(byId("contact"), isLost() ? silence : why ? crowding || relayRefusal() : `served by ${cluster.by}`);
   const needsOther = isLost() || (!why && !cluster.has_quorum);
-  if (!needsOther) elsewhere = null;
-  else if (now() >= searchAt) goElsewhere();
+  if (!needsOther) [elsewhere, hasSearched] = [null, false];
+  else if (!isRelayed && now() >= searchAt) goElsewhere();
   showNotice(needsOther);
 }
 
 function showNotice(needsOther) {
   const [text, button] = byId("lost").children;
-  const lost = `This node does not answer. ${hasDraft() ? "Your text stays here until it is back." : "Everything in grey is old."} `;
+  const silent = isRelayed ? "No member answers, or raftkv page has ended." : "This node does not answer.";
+  const reachesNone = hasSearched && !elsewhere && cluster?.members.length > 1;
+  const advice = reachesNone ? "This browser reaches no other member. If one runs, the command raftkv page opens it. " : "";
+  const lost = `${silent} ${hasDraft() ? "Your text stays here." : "Everything in grey is old."} ${advice}`;
   const cutOff = "This node is cut off from a member that is running. The others may have a quorum. ";
   say(text, isLost() ? lost : elsewhere ? cutOff : "No quorum here: writes fail, and everything in grey is old. ");
   button.hidden = !elsewhere;
@@ -95,6 +100,7 @@ function showNotice(needsOther) {
 async function goElsewhere() {
   searchAt = Infinity;
   elsewhere = await answeringMember();
+  hasSearched = true;
   const moves = elsewhere && isLost() && !hasDraft();
   searchAt = now() + (moves ? MOVE_MS : AGAIN_MS);
   if (moves) continueAt(elsewhere, fragmentInView());

@@ -1,21 +1,26 @@
 // The login: its token, its dialog, and its place in the header. A page belongs to one user, and is loaded anew for another.
+//
+// A page of `raftkv page` is *relayed*. Its token is the command's own, which all tabs share, and it has no dialog.
 
 import { confirmed } from "./confirmation.js";
 import { byId, element, say } from "./dom.js";
 
-const STORED = "raftkv-login"; // In the storage of this tab, so that a reload keeps the login.
+export const isRelayed = Boolean(document.body.dataset.relayed);
+
+const storage = isRelayed ? localStorage : sessionStorage; // Either belongs to one port, and outlives a reload.
+const STORED = "raftkv-login";
 const NOBODY = { user: "", token: "", id: "" };
 const ENDED = "The login has ended. Log in again.";
 const dialog = byId("login");
 const form = dialog.querySelector("form");
 const trouble = dialog.querySelector("[role=alert]");
 
-const stored = () => JSON.parse(sessionStorage.getItem(STORED)) ?? NOBODY;
-const store = (next) => sessionStorage.setItem(STORED, JSON.stringify(next));
+const stored = () => JSON.parse(storage.getItem(STORED)) ?? NOBODY;
+const store = (next) => storage.setItem(STORED, JSON.stringify(next));
 const newLogin = (user, token) => ({ user, token, id: crypto.getRandomValues(new Uint32Array(2)).join() });
 
 const brought = document.body.dataset; // See `continueAt`.
-if (brought.token) store(newLogin(brought.user, brought.token));
+if (brought.token && brought.token !== stored().token) store(newLogin(brought.user ?? "", brought.token));
 delete brought.user;
 delete brought.token;
 if (location.pathname === "/page/continue") history.replaceState(null, "", `/${location.hash}`);
@@ -35,17 +40,25 @@ export function claimHistoryEntry() {
   history.replaceState(login.id, "", isForeign ? location.pathname : undefined);
 }
 
-/** The user of the password, or else of the browser's login file; empty without either. */
-export const userName = () => login.user || document.body.dataset.login;
+/** The user of the password, or else of the browser's login file or of the command; empty without any. */
+export const userName = () => login.user || (document.body.dataset.login ?? "");
 export const token = () => login.token;
 
 /** Whether the node refuses this page until the user logs in. */
 export const isLoginNeeded = () => isNeeded;
 
+/** Why a relayed page is refused; empty if it is not. */
+export const relayRefusal = () => (isRelayed && isNeeded ? trouble.textContent : "");
+
+export function setRelayedUser(name) {
+  document.body.dataset.login = name;
+  showUser();
+}
+
 /** Open the page of another member, in this tab or a new one. The token travels in a form, because browsers store addresses. */
 export function continueAt(url, fragment, { inNewTab = false } = {}) {
   if (isLeaving) return;
-  if (!inNewTab) sessionStorage.removeItem(STORED);
+  if (!inNewTab) storage.removeItem(STORED);
   const isAsSafe = location.protocol === "http:" || url.startsWith("https:");
   if (!(login.token && isAsSafe)) {
     if (inNewTab) open(`${url}/${fragment}`, "_blank", "noopener");
@@ -65,16 +78,16 @@ export function continueAt(url, fragment, { inNewTab = false } = {}) {
 export function refused(sentToken, message) {
   if (sentToken !== login.token || isLeaving) return;
   const isDenied = /permission denied/.test(message);
-  const hasEnded = login.token && !isDenied;
+  const hasEnded = login.token && !isDenied && !isRelayed;
   if ((hasEnded || wasAdmitted) && !hasDraft()) {
     if (hasEnded) store({ ...NOBODY, hasEnded: true });
     startOver();
   } else if (!isNeeded) {
     isNeeded = true;
     for (const conflict of document.querySelectorAll(".conflict")) conflict.replaceChildren(); // It shows a stored value beside the draft.
-    say(trouble, isDenied ? lackOfRole() : userName() || login.hasEnded ? ENDED : "");
+    say(trouble, isDenied ? lackOfRole() : isRelayed ? refusalOfRelay(message) : userName() || login.hasEnded ? ENDED : "");
     showUser();
-    ask();
+    if (!isRelayed) ask();
   }
 }
 
@@ -89,9 +102,12 @@ export function admitted(sentToken) {
 }
 
 function lackOfRole() {
-  const grant = `raftkv role add raftkv-monitor\nraftkv user grant-role ${userName()} raftkv-monitor`;
-  return `permission denied: ${userName()} lacks the role raftkv-monitor. Log in as another user, or run:\n\n${grant}`;
+  const lack = `permission denied: ${userName() || "this user"} lacks the role raftkv-monitor.`;
+  if (!login.user) return `${lack} Run raftkv page with a login that has it:\n\nraftkv login create NAME --role raftkv-monitor`;
+  return `${lack} Log in as another user, or run:\n\nraftkv role add raftkv-monitor\nraftkv user grant-role ${userName()} raftkv-monitor`;
 }
+
+const refusalOfRelay = (message) => (/raftkv page/.test(message) ? `To log in, ${message.trim()}.` : "The cluster no longer accepts the credential of raftkv page.");
 
 function ask() {
   form.reset();
@@ -100,7 +116,7 @@ function ask() {
 
 function showUser() {
   say(byId("user"), userName());
-  byId("log-in").hidden = !isNeeded;
+  byId("log-in").hidden = !isNeeded || isRelayed;
   byId("log-out").hidden = !login.token;
   document.body.classList.toggle("refused", isNeeded && wasAdmitted);
 }
@@ -159,5 +175,10 @@ export function offerLogin({ authenticate, revoke, drafts }) {
   byId("log-in").addEventListener("click", ask);
   byId("log-out").addEventListener("click", () => drafts.discardThen(() => changeUser(NOBODY)));
   addEventListener("pageshow", () => stored().id === login.id || startOver()); // Back can revive the page of a former user.
+  addEventListener("storage", () => {
+    if (stored().id === login.id) return;
+    if (hasDraft()) login = stored(); // Another tab has logged in or out. The draft can be saved with its token.
+    else startOver();
+  });
   showUser();
 }

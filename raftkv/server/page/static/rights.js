@@ -1,6 +1,6 @@
 // What the roles of the user allow, so that a button can say why it is of no use. The node still judges each request.
 
-import { isLoginNeeded, userName } from "./login.js";
+import { isLoginNeeded, isRelayed, setRelayedUser, userName } from "./login.js";
 import { post } from "./server.js";
 
 const AGAIN_MS = 30_000;
@@ -12,9 +12,13 @@ let onChanged = () => {};
 /** Read the user's roles now and then. These requests also keep the token of a hidden tab from expiring. */
 export function followRights(changed) {
   onChanged = changed;
-  const read = () => userName() && !isLoginNeeded() && readRights().catch(console.debug);
-  read();
-  setInterval(read, AGAIN_MS);
+  const read = async () => {
+    if (isLoginNeeded()) return;
+    if (isRelayed) setRelayedUser((await post("/page/user", {})).user);
+    if (userName()) await readRights();
+  };
+  read().catch(console.debug);
+  setInterval(() => read().catch(console.debug), AGAIN_MS);
 }
 
 /** Return `isRoot`, and the `permissions` for keys. */

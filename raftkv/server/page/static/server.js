@@ -1,10 +1,11 @@
 // Requests to the node that served this page: the live view, and etcd's API as JSON.
 
-import { admitted, refused, token } from "./login.js";
+import { admitted, isRelayed, refused, token } from "./login.js";
 
 const UNAUTHENTICATED = 16;
 const ANSWER_MS = 30_000;
 const LOG_OUT_MS = 8000;
+const NO_ANSWER = isRelayed ? "the cluster or raftkv page does not answer." : "this node does not answer. Try again when it is back, or continue at another member.";
 
 /** The full URL of a path. `fetch` refuses a relative one if the page's address has a user and a password. */
 function onThisNode(path) {
@@ -49,13 +50,16 @@ async function send(path, request, sentHeaders, options = {}) {
   try {
     return await fetch(onThisNode(path), { method: "POST", headers: sentHeaders, body: JSON.stringify(request), signal: AbortSignal.timeout(ANSWER_MS), ...options });
   } catch (cause) {
-    throw new Error("this node does not answer. Try again when it is back, or continue at another member.", { cause });
+    throw new Error(NO_ANSWER, { cause });
   }
 }
 
 async function contentOf(answer) {
   const isText = answer.headers.get("Content-Type")?.startsWith("text/plain");
-  const found = isText ? { message: await answer.text() } : await answer.json().catch(() => ({}));
+  const found = await (isText ? answer.text().then((message) => ({ message })) : answer.json()).catch((cause) => {
+    if (answer.ok) throw new Error(NO_ANSWER, { cause }); // It was cut off, and must not count as an empty result.
+    return {};
+  });
   return { found, message: found.message ?? found.error ?? answer.statusText };
 }
 
