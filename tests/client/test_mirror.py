@@ -12,6 +12,7 @@ import os
 import threading
 import time
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -44,6 +45,34 @@ def test_a_mirror_has_existing_keys_and_later_changes(kv, prefix):
 def test_waiting_for_a_change_ends_at_the_time_limit(kv, prefix):
     with kv.mirror(prefix) as config, pytest.raises(raftkv.DeadlineExceeded):
         config.wait(timeout=0.05)
+
+
+def test_a_mirror_reaches_a_revision_that_changed_only_other_keys_but_reports_no_change(node, prefix, monkeypatch):
+    monkeypatch.setattr("raftkv.client.watches.freshness.CHECK_S", 0.05)
+    with raftkv.connect(node) as kv, kv.mirror(prefix) as config, ThreadPoolExecutor() as pool:
+        change = pool.submit(config.wait, timeout=WAIT_S)
+        for _ in range(2):
+            elsewhere = kv.put(f"elsewhere/{prefix}", 1).revision
+            assert config.wait(revision=elsewhere, timeout=WAIT_S) >= elsewhere
+
+        with pytest.raises(raftkv.DeadlineExceeded, match="was not reached"):
+            config.wait(revision=elsewhere + 10**6, timeout=0.1)
+        assert kv.put(f"{prefix}mode", "blue").revision == change.result()
+
+
+def test_a_mirror_takes_no_revision_from_a_server_that_reports_progress_early(kv, prefix, monkeypatch):
+    async def is_early(*_):
+        return True
+
+    monkeypatch.setattr("raftkv.client.watches.freshness.CHECK_S", 0.05)
+    monkeypatch.setattr("raftkv.client.watches.freshness.reports_progress_early", is_early)
+    with kv.mirror(prefix) as config:
+        elsewhere = kv.put(f"elsewhere/{prefix}", 1).revision
+        written_at = time.monotonic()
+
+        wait_for(lambda: config.age < time.monotonic() - written_at - 0.05)
+
+        assert config.revision < elsewhere
 
 
 def test_a_bad_value_is_reported_and_the_last_good_one_stays(kv, prefix):

@@ -25,6 +25,7 @@ from raftkv.client import calls
 from raftkv.client.coordination.lease_validity import now
 from raftkv.client.transport.engine import Engine
 from raftkv.client.values import KeyValue
+from raftkv.client.watches.past_changes import reports_progress_early
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchCursor
 from raftkv.client.watches.watching import AsyncWatch
 from raftkv.errors import Compacted, FutureRevision, RequestError
@@ -60,9 +61,13 @@ class Freshness:
         prefix: the mirror's keys.
         timeout: seconds for each read.
         on_current: called with a time, by `now`, at which the values that were taken so far were current.
+
+    Attributes:
+        is_progress_exact: whether the server's reports of progress follow all earlier events; None: not known yet.
     """
 
     def __init__(self, engine: Engine, prefix: bytes, timeout: float, on_current: Callable[[float], None]) -> None:
+        self.is_progress_exact: bool | None = None
         self._engine = engine
         self._prefix = prefix
         self._timeout = timeout
@@ -112,7 +117,13 @@ class Freshness:
             self._pending.append((self._checked_at, revision))
             self._confirm()
             if self._pending and self._watch is not None and self._cursor is not None and self._cursor.is_created:
-                await self._watch.request_progress()
+                await self._request_progress(self._watch)
+
+    async def _request_progress(self, watch: AsyncWatch) -> None:
+        if self.is_progress_exact is None:
+            with suppress(RequestError):  # The next check asks again.
+                self.is_progress_exact = not await reports_progress_early(self._engine, self._timeout)
+        await watch.request_progress()
 
     def _confirm(self) -> None:
         while self._pending and self._unverified is None and self._pending[0][1] <= self._revision:
