@@ -210,7 +210,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
 
         Raises:
             JobFailed: the job was given up.
-            JobLost: the store was restored, and has no record of the job.
+            JobLost: the store was restored, and has no record of the job. Put it again only if its result is missing.
             DeadlineExceeded: the job has not ended in time. It stays in the queue.
             Unserved: the time has ended during an outage, so the job's state is unknown. Also a `DeadlineExceeded`.
         """

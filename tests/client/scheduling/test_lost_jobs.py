@@ -87,6 +87,7 @@ def test_a_running_wait_raises_for_a_lost_job_and_continues_for_one_in_the_snaps
 
         with pytest.raises(raftkv.JobLost, match=f"job {lost} of 'mails' is lost") as raised:
             waits[1].result()
+        assert "read its result, and put the job again only if that is missing" in str(raised.value)
         assert pickle.loads(pickle.dumps(raised.value)).outcome is raftkv.Outcome.UNKNOWN
         assert not waits[0].done()
         finish(node, 1)
