@@ -129,7 +129,20 @@ def test_revert_from_the_archive_puts_back_jobs_only_with_the_history_or_with_jo
     skipped = at(caller, *revert, "--yes")
 
     assert ("skipped without --with-jobs: 1" in skipped.out, values(caller, b"q/")) == (True, {})
+    assert (skipped.code, "left out 1 key of jobs" in skipped.err) == (1, True)
+    assert at(caller, *revert, "--dry-run").code == 0
+    assert at(caller, *revert, "--with-jobs", "--without-jobs").code != 0
     assert (at(caller, *revert, "--yes", "--with-jobs").code, len(values(caller, b"q/"))) == (0, 1)
+
+
+def test_revert_without_jobs_puts_back_only_the_other_keys_and_succeeds(caller: Caller) -> None:
+    put(caller, "r/jobs/0123456789abcdef-01234567")
+    revision = put(caller, "r/mode")
+    caller.call(paths.DELETE_RANGE, key=b"r/", range_end=b"r0")
+
+    reverted = at(caller, "revert", "--prefix", "r/", revision, "--yes", "--without-jobs")
+
+    assert (reverted.code, list(values(caller, b"r/"))) == (0, [b"r/mode"])
 
 
 def test_a_revision_that_a_jump_has_skipped_cannot_be_restored(

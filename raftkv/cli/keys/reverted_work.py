@@ -18,6 +18,12 @@ from raftkv.pb import paths
 from raftkv.pb.mvcc_pb2 import KeyValue
 
 
+def other_keys(earlier: Iterable[KeyValue]) -> Iterator[KeyValue]:
+    """Pass on the keys that are not work."""
+    work_of = Recognizer().work_of
+    return (kv for kv in earlier if not work_of(kv.key, kv.value))
+
+
 class RevertedWork:
     """The jobs and schedules in the earlier state of a prefix."""
 
