@@ -420,3 +420,52 @@ async def test_a_cancelled_request_for_a_lease_and_its_key_leaves_the_lock_free(
 
         async with kv.lock("cancelled", timeout=WAIT_S) as other:
             assert other.is_held
+
+
+def losses(caplog: pytest.LogCaptureFixture, name: str) -> int:
+    return sum(name in message and "was lost while it was held" in message for message in caplog.messages)
+
+
+@pytest.mark.parametrize("is_noticed_early", [False, True])
+def test_a_lost_lock_from_acquire_is_logged_once(kv, endpoint, name, caplog, is_noticed_early):
+    kv.get(name)
+    lock = kv.lock(name)
+    lock.acquire()
+
+    revoke(endpoint, kv.require(lock.key).lease)
+    if is_noticed_early:
+        wait_for(lambda: losses(caplog, name))
+    lock.release()
+
+    assert losses(caplog, name) == 1
+
+
+async def test_a_lost_leadership_is_logged_at_the_latest_by_resign(endpoint, name, caplog):
+    async with raftkv.aio.connect(endpoint) as kv:
+        election = kv.election(name)
+        await election.campaign("me")
+
+        await kv.delete(election.key)
+        await election.resign()
+
+    assert losses(caplog, name) == 1
+
+
+def test_a_release_and_a_loss_that_is_reported_otherwise_are_not_logged(kv, name, caplog):
+    told = threading.Event()
+    plain, with_callback = kv.lock(name), kv.lock(name, on_lost=lambda _: told.set())
+    plain.acquire()
+    plain.release()
+    with kv.lease(60) as lease:
+        on_revoked_lease = kv.lock(name, lease=lease)
+        on_revoked_lease.acquire()
+    on_revoked_lease.release()
+    with_callback.acquire()
+    kv.delete(with_callback.key)
+    assert told.wait(WAIT_S)
+    with_callback.release()
+    with contextlib.suppress(raftkv.LeaseLost), plain:
+        kv.delete(plain.key)
+        assert plain.lost.wait(WAIT_S)
+
+    assert losses(caplog, name) == 0

@@ -110,7 +110,7 @@ class AsyncElection(AsyncContender):
             RequestError: no server has answered in time. The next candidate leads as soon as a server answers, or when
                 the lease expires.
         """
-        await self._release(self.seconds(timeout))
+        await self.release(timeout=timeout)
 
     async def leader(self, *, timeout: Duration | None = None) -> KeyValue | None:
         """Return the leader's key with its value; None if there is no leader."""

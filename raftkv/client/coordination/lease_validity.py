@@ -64,11 +64,13 @@ class LeaseValidity:
     Attributes:
         lease_id: the ID of the lease.
         granted_ttl: the TTL in seconds that the server has granted.
+        is_abandoned: whether this is a forked child, and the lease belongs to the parent process.
     """
 
     def __init__(self, lease_id: int, ttl: int, *, sent_at: float, clock: Callable[[], float] = now) -> None:
         self.lease_id = lease_id
         self.granted_ttl = ttl
+        self.is_abandoned = False
         self._clock = clock
         self._sent_at = sent_at
         self._expires_at = sent_at + ttl
@@ -125,6 +127,7 @@ class LeaseValidity:
         listeners, whose threads do not exist in the child.
         """
         self._listeners.clear()
+        self.is_abandoned = True
         self._ends.append((why, True))
 
     def require(self) -> None:

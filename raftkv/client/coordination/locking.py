@@ -106,7 +106,7 @@ class AsyncLock(AsyncContender):
             RequestError: no server has answered in time. The lock becomes free as soon as a server answers, or when its
                 lease expires.
         """
-        await self._release(self.seconds(timeout))
+        await super().release(timeout=timeout)
 
     async def __aenter__(self) -> Self:
         await self.acquire()
@@ -179,8 +179,8 @@ class _ThreadsLock(AsyncLock):
             if ends_block:
                 self._blocks.remove(blocks[0])  # Only now: until the claim, `abandon` must find the block.
                 finished(self._report_end(direct.leave(ownership, timeout), None, is_quiet=is_quiet))
-            else:
-                finished(direct.leave(ownership, timeout))
+            elif not finished(direct.leave(ownership, timeout)):
+                self._log_loss(ownership)
         finally:
             direct.clean_up(ownership)
         self._direct.clear()

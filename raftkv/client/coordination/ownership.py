@@ -23,6 +23,7 @@ WATCH_AFTER_S: Final = 0.25
 """Seconds after which the owner begins to watch its key. Most locks are released earlier, and the response to the
 release shows whether the key still existed.
 """
+_KEY_DELETED: Final = "its key was deleted"
 
 
 class Ownership:
@@ -32,6 +33,7 @@ class Ownership:
 
     Attributes:
         entry: the owner's key in the queue.
+        is_loss_reported: whether `on_lost` or the log has reported the loss.
     """
 
     def __init__(
@@ -44,6 +46,7 @@ class Ownership:
         on_lost: Callable[[], object],
     ) -> None:
         self.entry = entry
+        self.is_loss_reported = False
         self._engine_provider = engine_provider
         self._queue = queue
         self._lease = lease
@@ -58,6 +61,11 @@ class Ownership:
     def is_over(self) -> bool:
         """Whether the ownership was released or lost."""
         return self._end is not None or self._lease.is_over
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the key was deleted, or the lease has ended although its owner has not revoked it."""
+        return self._end == _KEY_DELETED or (self._lease.is_lost and not self._lease.is_abandoned)
 
     @property
     def granted_ttl(self) -> int:
@@ -141,7 +149,7 @@ class Ownership:
         except RequestError:
             return  # The user has no permission to watch the key, or the client is closed.
         self._watching = None
-        self.end("its key was deleted")
+        self.end(_KEY_DELETED)
         self._on_lost()
 
 

@@ -354,7 +354,7 @@ class PeriodicJob:
             if not self.is_closed():
                 own = replace(self._registration, lease=int(lease))
                 await self._register(own)
-                term = self._client.lock(self.name, lease=lease)
+                term = self._client.lock(self.name, lease=lease, on_lost=lambda _: None)  # `_run` logs a loss.
                 try:
                     await settled(term.acquire())
                 except LeaseLost:
