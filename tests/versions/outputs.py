@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import json
 import shlex
+import ssl
 import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
-from http.client import HTTPConnection
+from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
 from typing import Any, Final
 
@@ -45,13 +46,14 @@ class Observer:
 
     Attributes:
         found: the parts that were seen so far.
+        cluster: the cluster that commands and requests go to.
         surprises: the commands that have ended with another exit code than the scenario expects, with their errors.
     """
 
     def __init__(self, cluster: LocalCluster, commands: subprocess.Popen[str], directory: Path) -> None:
         self.found: Interface = {}
         self.surprises: list[str] = []
-        self._cluster = cluster
+        self.cluster = cluster
         self._commands = commands
         self._directory = directory
 
@@ -72,8 +74,10 @@ class Observer:
         return documents
 
     def _ask(self, arguments: list[str], stdin: str) -> dict[str, Any]:
-        running = [self._cluster.endpoint(name) for name in self._cluster.names if self._is_running(name)]
+        running = [self.cluster.endpoint(name) for name in self.cluster.names if self._is_running(name)]
         environment = {"RAFTKV_ENDPOINTS": ",".join(running), "RAFTKV_COMMAND_TIMEOUT": f"{PATIENCE_S}s"}
+        if self.cluster.certificates is not None:
+            environment["RAFTKV_SECRET_FILE"] = str(self.cluster.certificates.secret)
         request = {
             "arguments": arguments,
             "stdin": stdin,
@@ -85,28 +89,35 @@ class Observer:
         return json.loads(self._commands.stdout.readline())
 
     def _is_running(self, name: str) -> bool:
-        return self._cluster.process_state(name) == "running"
+        return self.cluster.process_state(name) == "running"
 
     def get_json(self, path: str) -> None:
-        documents = documents_in(self._get(self._cluster.names[0], path))
+        documents = documents_in(self._get(self.cluster.names[0], path))
         self._add({f"GET {path}": ["returns JSON"] if documents else []} | json_parts(f"GET {path}", documents))
 
     def read_audit_logs(self) -> None:
-        lines = [line for name in self._cluster.names for line in self._cluster.log_path(name).read_text().splitlines()]
+        lines = [line for name in self.cluster.names for line in self.cluster.log_path(name).read_text().splitlines()]
         documents = [json.loads(line) for line in lines if line.startswith("{") and line.endswith("}")]
         self._add({"the audit log": ["has JSON"] if documents else []} | json_parts("the audit log", documents))
 
     def scrape(self) -> None:
         end = time.monotonic() + PATIENCE_S
         while True:
-            for name in self._cluster.names:
+            for name in self.cluster.names:
                 self._add(metric_parts(self._get(name, "/metrics")))
             if all(REPORTED in self.found.get(name, ()) for name in LATE_METRICS) or time.monotonic() > end:
                 return
             time.sleep(PAUSE_S)
 
     def _get(self, name: str, path: str) -> str:
-        with closing(HTTPConnection(self._cluster.endpoint(name), timeout=DEADLINE_S)) as connection:
+        address, files = self.cluster.endpoint(name).removeprefix("https://"), self.cluster.certificates
+        if files is None:
+            connection = HTTPConnection(address, timeout=DEADLINE_S)
+        else:
+            context = ssl.create_default_context(cafile=files.ca)
+            context.load_cert_chain(*files.client)
+            connection = HTTPSConnection(address, timeout=DEADLINE_S, context=context)
+        with closing(connection):
             connection.request("GET", path)
             return connection.getresponse().read().decode()
 
@@ -163,6 +174,8 @@ def outputs_of(version: Version, directory: Path) -> Observer:
             _load_and_drill(observer)
             _use_backups(observer)
         _lose_the_leader(observer, cluster)
+        _use_a_client_certificate(observer, version, directory)
+        _use_logins(observer, version, directory)
     return observer
 
 
@@ -273,3 +286,23 @@ def _lose_the_leader(observer: Observer, cluster: LocalCluster) -> None:
     run("why --all --json")
     lost = "backup lost archive {data} --after-revision {revision} -w json"
     run(lost, data=cluster.data_path(leader), revision=status["stored_revision"])
+
+
+def _use_a_client_certificate(observer: Observer, version: Version, directory: Path) -> None:
+    with LocalCluster.temporary(nodes=1, proxy=False, tls=True, command=version.serve, parent=directory) as cluster:
+        cluster.up()
+        observer.cluster = cluster
+        observer.scrape()
+
+
+def _use_logins(observer: Observer, version: Version, directory: Path) -> None:
+    run = observer.run
+    run("secret create spare.secret")
+    run("secret add spare.secret")
+    run("secret retire spare.secret")
+    with LocalCluster.temporary(nodes=1, proxy=False, secret=True, command=version.serve, parent=directory) as cluster:
+        cluster.up()
+        observer.cluster = cluster
+        run("login create shop --prefix shop/ --role raftkv-monitor")
+        run("login list -w json")
+        run("login revoke shop -w json")
