@@ -76,7 +76,7 @@ def test_the_tagged_commit_has_the_plain_version_and_later_builds_sort_after_it(
 
 
 def test_the_package_has_its_version():
-    assert Version(raftkv.__version__).base_version == RELEASE
+    assert Version(raftkv.__version__).public.partition(".post")[0] == RELEASE
 
 
 def test_a_shallow_clone_has_the_version_of_the_whole_one(package: Path, tmp_path: Path) -> None:

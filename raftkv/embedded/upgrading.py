@@ -6,6 +6,7 @@ this key expires if the host fails. A member is only stopped if the other member
 
 from __future__ import annotations
 
+import math
 import re
 import subprocess
 import sys
@@ -14,7 +15,9 @@ from typing import Final
 
 from raftkv.client.synchronous import Client
 from raftkv.errors import RequestError
+from raftkv.version import OLDEST_RELEASE
 
+VERSION: Final = re.compile(r"(\d+)\.(\d+)(?:\.(\d+))?(?:rc(\d+))?(?:\.post(\d+))?")
 KEY: Final = "raftkv-replacing-member"
 KEY_TTL_S: Final = 60
 DOCTOR_S: Final = 10.0
@@ -23,11 +26,20 @@ DOCTOR_S: Final = 10.0
 
 def is_newer(version: str, other: str) -> bool:
     """Return whether a version of raftkv is newer than another one. Text after a plus sign in a version is ignored."""
-    return _numbers(version) > _numbers(other)
+    return _order(version) > _order(other)
 
 
-def _numbers(version: str) -> list[int]:
-    return [int(number) for number in re.findall(r"\d+", version.partition("+")[0])]
+def is_too_old(version: str) -> bool:
+    """Return whether a member of this version cannot share a cluster with this one. Only its minor release counts."""
+    return _order(version)[:2] < _order(OLDEST_RELEASE)[:2]
+
+
+def _order(version: str) -> tuple[float, ...]:
+    """A release candidate, such as 1.0.0rc1, and its builds come before the release (PEP 440)."""
+    found = VERSION.match(version)
+    assert found, f"{version!r} is not a version of raftkv"
+    major, minor, patch, candidate, build = found.groups()
+    return int(major), int(minor), int(patch or 0), int(candidate) if candidate else math.inf, int(build or 0)
 
 
 def take_turn(kv: Client, member: str, *, has_others: bool, environment: Mapping[str, str]) -> bool:

@@ -18,7 +18,7 @@ import pytest
 import raftkv
 from raftkv.embedded.directory import Home, Settings
 from raftkv.embedded.supervisor import Supervisor
-from raftkv.embedded.upgrading import is_newer
+from raftkv.embedded.upgrading import is_newer, is_too_old
 from raftkv.system.process import ProcessRef
 from raftkv.version import OLDEST_RELEASE, __version__
 from tests.embedded.conftest import Applications, member_process_in
@@ -88,6 +88,11 @@ def test_an_older_worker_uses_a_newer_member(home: Path, applications: Applicati
         ("0.10.0", "0.9.1"),
         ("0.10.0", "0.9.0.post20270102+g9"),
         ("0.1.0.post20261224", "0.1.0"),
+        ("1.0.1", "1.0.0.post20270102+g9"),
+        ("1.0.0rc1", "0.15.1"),
+        ("1.0.0rc1.post20270102+g9", "1.0.0rc1"),
+        ("1.0.0rc2", "1.0.0rc1.post20270102+g9"),
+        ("1.0.0", "1.0.0rc2.post20270102+g9"),
         ("0.1.0.post20261224+g9", "0.1.0.post20261223+g1ffff"),
     ],
 )
@@ -95,6 +100,16 @@ def test_versions_are_compared_by_their_numbers(version: str, other: str) -> Non
     assert is_newer(version, other)
     assert not is_newer(other, version)
     assert not is_newer(version, version)
+
+
+@pytest.mark.parametrize(
+    ("version", "expected"),
+    [("1.0.0rc1", False), ("1.0.0", False), ("1.0.1", False), ("1.1.0", False), ("0.15.9.post20270102+g9", True)],
+)
+def test_only_a_member_before_the_last_minor_release_is_too_old(version, expected, monkeypatch):
+    monkeypatch.setattr("raftkv.embedded.upgrading.OLDEST_RELEASE", "1.0")
+
+    assert is_too_old(version) == expected
 
 
 def test_a_worker_starts_a_member_again_after_a_failed_upgrade(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

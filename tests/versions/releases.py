@@ -1,4 +1,7 @@
-"""The last release of raftkv, and its code from the history of this repository."""
+"""The last release of raftkv, and its code from the history of this repository.
+
+*The last release* is always a minor release, such as 1.0.0. A patch release, such as 1.0.1, changes nothing here.
+"""
 
 from __future__ import annotations
 
