@@ -18,6 +18,7 @@ from typing import Final
 import click
 
 import raftkv
+from benchmarks.harness.known_failures import Failure
 from benchmarks.harness.release import release_command
 from benchmarks.harness.runner import Result, benchmark, fields, option
 from benchmarks.harness.systems import COMMANDS, note, turns
@@ -186,8 +187,13 @@ def main(systems: Sequence[str], loads: Sequence[str], keys: int, txns: int | No
                     runs[load][system].append(measure(site, load, txns or LOADS[load]))
                     note(f"{load}, {system}: {fields(asdict(runs[load][system][-1]))}")
     lines = [f"{load}, {system}: {fields(summary(runs[load][system]))}" for load in loads for system in systems]
-    is_good = not any(run.lost_leases for row in runs.values() for run in row.get("raftkv", ()))
-    return Result({"runs": runs}, lines, is_good)
+    failures = [
+        Failure(load, "lost_leases", run.lost_leases)
+        for load, row in runs.items()
+        for run in row.get("raftkv", ())
+        if run.lost_leases
+    ]
+    return Result({"runs": runs}, lines, failures=failures)
 
 
 if __name__ == "__main__":

@@ -28,6 +28,7 @@ import click
 import grpc
 
 import raftkv
+from benchmarks.harness.known_failures import Failure
 from benchmarks.harness.release import release_command
 from benchmarks.harness.runner import Result, benchmark, fields, option
 from benchmarks.harness.systems import COMMANDS, QUOTA_BYTES, note
@@ -499,6 +500,18 @@ def measure(site: Site, load: Callable[[Site], Statuses], limit_bytes: int, *, i
     )
 
 
+def failures_of(load: str, run: Run | None) -> list[Failure]:
+    """`run` is None if the cluster could not be used for this load."""
+    if run is None:
+        return [Failure(load, "not_measured", 1)]
+    counts = {
+        "ended_members": run.ended_members,
+        "lost_locks": run.lost_locks,
+        "not_recovered": int(not run.is_recovered),
+    }
+    return [Failure(load, figure, count) for figure, count in counts.items() if count]
+
+
 @benchmark("memory")
 @option("--column", "systems", type=click.Choice(["raftkv", "release", "etcd"]), multiple=True, default=["raftkv"])
 @option("--load", "loads", type=click.Choice(list(LOADS)), multiple=True, default=list(LOADS))
@@ -538,12 +551,9 @@ def main(
                     break
                 note(f"{load}, {system}: {fields(asdict(row[system]))}")
     lines += [f"{load}, {system}: {fields(asdict(run))}" for load, row in runs.items() for system, run in row.items()]
-    ours = [row.get("raftkv") for row in runs.values() if "raftkv" in systems]
-    return Result(
-        {"runs": runs},
-        lines,
-        all(run and run.is_recovered and not (run.ended_members or run.lost_locks) for run in ours),
-    )
+    ours = {load: row.get("raftkv") for load, row in runs.items() if "raftkv" in systems}
+    failures = [failure for load, run in ours.items() for failure in failures_of(load, run)]
+    return Result({"runs": runs}, lines, failures=failures)
 
 
 if __name__ == "__main__":

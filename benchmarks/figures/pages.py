@@ -95,10 +95,18 @@ def _paragraphs(name: str, results: Json, page: Path, chart: Path) -> Iterator[s
     notes = list(dict.fromkeys(map(_setting, results.values())))
     notes += [f"The part `{part}` was not measured." for part in block.parts if part not in results]
     notes += [_failures(part, runs) for part, runs in results.items() if any(run["status"] for run in runs)]
+    for limit in _known_limits(results):
+        notes.append(f"A check failed at a [known limit]({(chart.parents[1] / limit).relative_to(page.parent)}).")
     yield f"<sub>{' '.join(notes)}</sub>"
     if block.shows_commands:
         commands = (textwrap.wrap(runs[0]["command"], 110, break_on_hyphens=False) for runs in results.values())
         yield "\n".join(["```sh", *(" \\\n    ".join(lines) for lines in commands), "```"])
+
+
+def _known_limits(results: Json) -> list[str]:
+    """Return the places in the manual that state the known failures of these runs."""
+    checks = (check for runs in results.values() for run in runs for check in run.get("failed_checks", ()))
+    return sorted({check["limit"] for check in checks if check["limit"]})
 
 
 def _failures(part: str, runs: Sequence[Json]) -> str:

@@ -16,6 +16,7 @@ from typing import Any
 import click
 
 from benchmarks.harness import measure
+from benchmarks.harness.known_failures import Failure, limit_of
 from benchmarks.harness.systems import note
 from raftkv.version import __version__
 
@@ -31,12 +32,14 @@ class Result:
         lines: text to print without --json.
         is_good: False makes the exit status 1.
         chart: writes an SVG to the given path.
+        failures: each one makes the exit status 1, unless `benchmarks.harness.known_failures` lists it.
     """
 
     figures: dict[str, Any]
     lines: Sequence[str]
     is_good: bool = True
     chart: Callable[[Path], object] | None = None
+    failures: Sequence[Failure] = ()
 
 
 def benchmark(name: str) -> Callable[[Callable[..., Result]], click.Command]:
@@ -49,7 +52,9 @@ def benchmark(name: str) -> Callable[[Callable[..., Result]], click.Command]:
         def command(as_json: bool, **options: Any) -> None:
             setting = setting_of([*options.get("systems", ()), options.get("system", "raftkv")])
             result = run(**options)
-            text = json.dumps({"command": sys.argv[1:]} | setting | result.figures, indent=1, default=asdict)
+            checks = [asdict(one) | {"limit": limit_of(name, one)} for one in result.failures]
+            saved = {"command": sys.argv[1:]} | setting | result.figures | {"failed_checks": checks}
+            text = json.dumps(saved, indent=1, default=asdict)
             RESULTS.mkdir(exist_ok=True)
             path = RESULTS / f"{name}-{time.strftime('%Y%m%d-%H%M%S')}.json"
             path.write_text(text + "\n")
@@ -57,12 +62,19 @@ def benchmark(name: str) -> Callable[[Callable[..., Result]], click.Command]:
                 result.chart(path.with_suffix(".svg"))
             head = [f"{title}: {fields(values)}" for title, values in setting.items()]
             click.echo(text if as_json else "\n".join([*head, *result.lines]))
+            for check in checks:
+                note(_failure_text(check))
             note(f"saved in {path}{', with a chart beside it' if result.chart else ''}")
-            sys.exit(0 if result.is_good else 1)
+            sys.exit(0 if result.is_good and all(check["limit"] for check in checks) else 1)
 
         return command
 
     return decorate
+
+
+def _failure_text(check: dict[str, Any]) -> str:
+    what = f"{check['case']}: {check['figure']}: {check['value']:g}"
+    return f"known failure: {what}; see {check['limit']}" if check["limit"] else f"NEW FAILURE: {what}"
 
 
 def fields(values: dict[str, Any]) -> str:

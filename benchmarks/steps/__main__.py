@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import sys
 import time
@@ -23,6 +24,7 @@ import grpc
 from google.protobuf import json_format
 
 import raftkv
+from benchmarks.harness.known_failures import Failure
 from benchmarks.harness.runner import Result, benchmark, option
 from benchmarks.harness.systems import QUOTA_BYTES, note
 from benchmarks.steps.measured_node import MARK
@@ -280,6 +282,13 @@ def longest(node: Node, scenario: Callable[[Node], Iterator[str]]) -> Iterator[d
         yield {"what": what} | steps
 
 
+def failures_of(row: dict[str, Any], limit_ms: float) -> list[Failure]:
+    """The case has no counts in its name, because they depend on the scale."""
+    case = re.sub(r" [\d,.]+(?= )", "", row["what"])
+    times_ms = {thread: row[thread]["ms"] for thread in ("event loop", "apply thread")}
+    return [Failure(case, f"{thread}, ms", ms) for thread, ms in times_ms.items() if ms > limit_ms]
+
+
 @benchmark("steps")
 @option(
     "--scenario",
@@ -296,7 +305,7 @@ def longest(node: Node, scenario: Callable[[Node], Iterator[str]]) -> Iterator[d
 )
 @option("--limit-ms", type=FiniteRange(1), default=50.0, help="Maximum duration of one step, in milliseconds.")
 def main(names: tuple[str, ...], scale: float, limit_ms: float) -> Result:
-    """Measure the longest steps of a node. The exit status is 1 if a step exceeds the limit.
+    """Measure the longest steps of a node. The exit status is 1 if a step exceeds the limit, unless that is a known failure.
 
     \b
     python -m benchmarks.steps
@@ -317,9 +326,10 @@ def main(names: tuple[str, ...], scale: float, limit_ms: float) -> Result:
         f"{row['what']}: "
         + "; ".join(f"{name} {row[name]['ms']:g} ms in {row[name]['in']}" for name in row if name != "what")
         for row in rows
-        if max(row[name]["ms"] for name in ("event loop", "apply thread")) > limit_ms
+        if failures_of(row, limit_ms)
     ]
-    return Result({"limit_ms": limit_ms, "scale": scale, "rows": rows}, too_long, not too_long)
+    failures = [failure for row in rows for failure in failures_of(row, limit_ms)]
+    return Result({"limit_ms": limit_ms, "scale": scale, "rows": rows}, too_long, failures=failures)
 
 
 if __name__ == "__main__":

@@ -298,3 +298,12 @@ def test_each_part_is_reported_after_a_failed_one(tmp_path, monkeypatch):
     failures = figures.measure(["jobs", "fires"], tmp_path, 0, 1, is_quick=True)
 
     assert failures == {"jobs": "no time was left", "fires": "no time was left"}
+
+
+def test_a_known_failure_is_noted_below_its_table_with_its_limit(tmp_path):
+    check = {"limit": "docs/limits.md#when-memory-runs-out"}
+    good = ABOUT | {"medians": {"put": {}}, "plan": {"wait_s": 15}}
+
+    _, page = written(tmp_path, {"sustained": [good | {"failed_checks": [check, check]}]})
+
+    assert "Abacus. A check failed at a [known limit](limits.md#when-memory-runs-out).</sub>" in page
