@@ -191,7 +191,7 @@ class Migration:
                     return ours
             raise Failure(
                 f"--endpoints cannot skip the revisions of SOURCE, so fencing tokens would fall: {error}; allowed: a user with "
-                "the role root at raftkv 0.14 or later, or a cluster that was restored with --mark-compacted and a "
+                "the role root at raftkv, or a cluster that was restored with --mark-compacted and a "
                 f"--bump-revision above {theirs}"
             ) from None
         if ours > 1 and not self._prefix:
