@@ -34,6 +34,7 @@ from raftkv.lab.bench.measurement import Measurement
 from raftkv.lab.bench.result import ALL, Figures, Result
 from raftkv.lab.bench.target import Target
 from raftkv.lab.bench.workloads import WORKLOADS, Plan
+from raftkv.net.login_file import LOGIN_IN_VARIABLE
 from raftkv.wording import size_text
 
 EXAMPLES = """
@@ -226,7 +227,7 @@ def _removal(settings: Settings, prefix: bytes) -> str:
     """Return the command line that deletes the keys of a run. It contains no password or token."""
     values = {
         "--endpoints": ",".join(addresses_of(settings)),
-        "--login": settings.login,
+        "--login": "" if settings.login == LOGIN_IN_VARIABLE else settings.login,
         "--secret-file": "" if settings.login else settings.secret_file,
         "--cacert": settings.cacert,
         "--cert": settings.cert,

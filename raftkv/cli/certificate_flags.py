@@ -7,14 +7,19 @@ members derive their certificates (`raftkv.net.secret`).
 
 from __future__ import annotations
 
+import os
 from functools import cache
 
 from raftkv.net.client_tls import ClientTls
+from raftkv.net.login_file import LOGIN_IN_VARIABLE, VARIABLE
 from raftkv.net.secret import Secret
 
 
 @cache
 def tls_of_login(login: str) -> ClientTls:
+    """`login` is `Settings.login`."""
+    if login == LOGIN_IN_VARIABLE:
+        return ClientTls.of_login(os.environ.get(VARIABLE, ""), login)
     return ClientTls.of_login(login, "--login")
 
 

@@ -21,6 +21,8 @@ from raftkv.cli.exits import unsupported_format
 from raftkv.durations import parse_time
 from raftkv.errors import ConfigError
 from raftkv.net.endpoints import LOGIN_IGNORED, EndpointOrder, parse_endpoints, without_login
+from raftkv.net.login_file import LOGIN_IN_VARIABLE, is_text_of_login
+from raftkv.net.login_file import VARIABLE as LOGIN_VARIABLE
 
 ENVIRONMENT_PREFIXES = ("RAFTKV_", "ETCDCTL_")
 SECRET_VARIABLE = "RAFTKV_SECRET"  # noqa: S105 - a name
@@ -241,7 +243,11 @@ GLOBAL_OPTIONS: tuple[click.Option, ...] = (
         type=Duration(),
         help="Time for the server to answer that check, before another one is tried.  [default: 6s; watch: 350ms]",
     ),
-    shared_option("--login", type=click.Path(), help="Login file from `raftkv login create`, with its endpoints."),
+    shared_option(
+        "--login",
+        type=click.Path(),
+        help="Login file from `raftkv login create`, with its endpoints; or its text in $RAFTKV_LOGIN.",
+    ),
     shared_option(
         "--secret-file",
         type=click.Path(),
@@ -298,7 +304,8 @@ class Settings:
         dial_timeout: seconds in which a server must accept a connection.
         keepalive_time: seconds without data after which the client pings the server.
         keepalive_timeout: seconds in which the server must answer a ping.
-        login: path of a login file (an application's certificate and endpoints), or empty. It replaces the secret.
+        login: path of a login file (an application's certificate and endpoints), `LOGIN_IN_VARIABLE`, or empty.
+            It replaces the secret.
         secret_file: path of the cluster's secret, from which all its certificates are derived; or empty.
         has_secret: whether there is such a file, or `$RAFTKV_SECRET`.
         cacert, cert, key: paths of PEM files, or empty.
@@ -365,6 +372,10 @@ def settings_of(ctx: click.Context) -> Settings:
     if domain and "endpoints" not in values:
         raise click.UsageError("--discovery-srv: SRV records are not looked up; allowed: --endpoints", ctx)
     values = _with_one_credential(values, given(ctx), ctx)
+    if is_text_of_login(values.get("login", "")):
+        if "login" in given(ctx) or values["login"] != os.environ.get(LOGIN_VARIABLE):
+            raise click.UsageError(f"--login: is a login itself; allowed: its path, or its text in {LOGIN_IN_VARIABLE}")
+        values["login"] = LOGIN_IN_VARIABLE
     if values.get("login") and "endpoints" not in values and (listed := _endpoints_in(values["login"])):
         values["endpoints"] = listed
     if values.get("auth_jwt_token"):

@@ -65,12 +65,12 @@ def connect(
         endpoints: "HOST:PORT", "http://HOST:PORT" or "https://HOST:PORT"; several as a list or separated by commas. The
             client begins with the first endpoint that answers. By default, the endpoints come from
             the environment variable RAFTKV_ENDPOINTS or from the login file, or 127.0.0.1:2379 is used. If `endpoints`
-            is not given, the variable RAFTKV_LOGIN names a login file. Without one, RAFTKV_CACERT, RAFTKV_CERT,
+            is not given, the variable RAFTKV_LOGIN replaces `login`. Without a login, RAFTKV_CACERT, RAFTKV_CERT,
             RAFTKV_KEY, RAFTKV_USER and RAFTKV_PASSWORD replace other missing arguments.
         timeout: default time limit of each call in seconds, which includes the time for a failover.
         limits: limits of the client, such as the size of its queue.
-        login: a file from `raftkv login create`, as its path or as its content in bytes. It replaces `ca_cert`, `cert`
-            and `key`, and is read again for every connection.
+        login: a file from `raftkv login create`, as its path or its text. It replaces `ca_cert`, `cert` and `key`.
+            If the file is replaced, the running client takes the new login within seconds.
         ca_cert: CA certificates that verify the servers, as the path of a PEM file or as its content in bytes. By
             default, the file that $GRPC_DEFAULT_SSL_ROOTS_FILE_PATH names is used, or else the CA certificates of this
             system.

@@ -19,10 +19,14 @@ from typing import Final
 from raftkv.errors import ConfigError
 
 VARIABLE: Final = "RAFTKV_LOGIN"
+LOGIN_IN_VARIABLE: Final = f"${VARIABLE}"
+"""What a command keeps instead of a path if that variable has the login's text, so that no message can quote it."""
 MEMBER_CA_NAME: Final = "raftkv member CA"
 """The beginning of that CA's common name."""
 USER: Final = re.compile(r"(?P<name>[A-Za-z0-9_][A-Za-z0-9_.-]{0,39})\.[0-9a-f]{16}")
 """The user of a login. The random part keeps a revoked file from working again when its name is used again."""
+CHECK_INTERVAL_S: Final = 2.0
+"""How often a client looks for a new login in its file. The doctor sees an old login until the client has left it."""
 _FIRST_LINE: Final = "# raftkv login "
 _ENDPOINTS: Final = "# endpoints: "
 
@@ -38,6 +42,11 @@ def is_login(content: bytes) -> bool:
 def user_in(content: bytes) -> str:
     lines = (line for line in content.decode().splitlines() if line.startswith(_FIRST_LINE))
     return next(lines, "").removeprefix(_FIRST_LINE).strip()
+
+
+def is_text_of_login(given: str) -> bool:
+    """Return whether a value is the content of a login, or a part of it, and not a path."""
+    return any(mark in given for mark in (_FIRST_LINE, "-----BEGIN", "-----END"))
 
 
 def endpoints_in(content: bytes) -> tuple[str, ...]:

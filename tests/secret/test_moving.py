@@ -163,6 +163,6 @@ def test_a_rotation_keeps_a_running_client_and_its_lock_and_ends_the_old_secret(
 
         assert ([item.key for item in kv.range(prefix="shop/n/")], kv.exists(lock.key)) == (written, True)
         assert succeeded(lambda: kv.put("shop/last", ""))
-    with raftkv.connect(login=old_login, timeout=1) as kv, pytest.raises(raftkv.Unreachable, match="certificate"):
+    with raftkv.connect(login=old_login, timeout=1) as kv, pytest.raises(raftkv.Unreachable, match="another secret"):
         kv.get("shop/last")
-    assert "certificate" in command(f"--endpoints={site.endpoints}", "get", "a", RAFTKV_SECRET=old_secret).stderr
+    assert "another secret" in command(f"--endpoints={site.endpoints}", "get", "a", RAFTKV_SECRET=old_secret).stderr

@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 import ssl
+import textwrap
 
 import pytest
 from cryptography import x509
@@ -173,6 +174,49 @@ def server_with(own, trusted=None):
 
 def login_of(secret):
     return ClientTls.of_login(login_pem(secret, "shop.0123456789abcdef", ()), "login")
+
+
+LOGIN = login_pem(KNOWN, "shop.0123456789abcdef", ["https://127.0.0.1:1"]).decode()
+
+
+def without_line(number):
+    lines = LOGIN.splitlines()
+    del lines[number]
+    return "\n".join(lines)
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        lambda: without_line(-1),
+        lambda: without_line(-2),
+        lambda: without_line(0),
+        lambda: without_line(4),
+        lambda: LOGIN.splitlines()[0],
+        lambda: LOGIN[-100:],
+        lambda: LOGIN.replace("\n", " "),
+        lambda: LOGIN.replace("\n", ""),
+        lambda: LOGIN.replace("\n", "\\n"),
+        lambda: LOGIN[: LOGIN.rindex("-----BEGIN CERT")] + LOGIN[LOGIN.index("-----BEGIN PRIVATE") :],
+    ],
+)
+def test_a_damaged_login_is_refused_without_being_quoted_and_replaces_no_good_one(tmp_path, damage):
+    file = tmp_path / "shop.login"
+    file.write_text(LOGIN)
+    running = ClientTls.of_login(file, "login")
+
+    file.write_text(damage())
+
+    for given in (file, damage()):
+        with pytest.raises(ConfigError, match=r"^login: .*(is damaged|is not a login file)") as refusal:
+            ClientTls.of_login(given, "login")
+        assert not [line for line in LOGIN.splitlines() if line in str(refusal.value)]
+    shake_hands(running.context(), server_with(member_pem(KNOWN, ["n1"]), authorities_pem(KNOWN, "login")))
+
+
+def test_the_text_of_a_login_is_read_as_editors_and_shells_save_it():
+    for text in (LOGIN.strip(), "\ufeff" + LOGIN.replace("\n", "\r\n"), textwrap.indent(LOGIN, "    ")):
+        assert ClientTls.of_login(text, "login").login_endpoints == ("https://127.0.0.1:1",)
 
 
 def test_a_client_accepts_a_member_at_any_address_but_no_login_or_command_as_a_server():

@@ -98,7 +98,7 @@ class Reports:
         """
         survey = self._survey(paths.NODE_REPORT, _members_of_newest)
         if not survey.replies:
-            raise _no_reply_error(survey.refusals_at(survey.refusals))
+            raise _no_reply_error(survey.refusals_at(survey.refusals), self._settings)
         for_peers = {without_scheme(url) for member in self.members.values() for url in member.peerURLs}
         self.reached = [self._callers[address] for address in survey.reached if address not in for_peers]
         troubles = {
@@ -229,12 +229,15 @@ def urls_of(member: rpc_pb2.Member) -> Sequence[str]:
     return member.clientURLs or (member.peerURLs if member.name else ())
 
 
-def _no_reply_error(refusals: dict[str, RequestError]) -> Failure:
+def _no_reply_error(refusals: dict[str, RequestError], settings: Settings) -> Failure:
     foreign = [at for at, error in refusals.items() if isinstance(error, Unimplemented)]
     if foreign:
         return Failure(f"{', '.join(foreign)}: not a raftkv server, or an older one without reports")
     if all(failure_kind_of(error) is FailureKind.LOGIN for error in refusals.values()):
         said = next(iter(refusals.values())).message
+        if settings.login and not settings.user:
+            how = "pass --secret-file, or a login from raftkv login create NAME --role raftkv-monitor"
+            return Failure(f"this needs a login with the role root or raftkv-monitor: {how} ({said})")
         return Failure(f"this needs a user with the role root or raftkv-monitor: --user NAME:PASSWORD ({said})")
     return NoAnswer("no node answers: " + listed(refusals))
 

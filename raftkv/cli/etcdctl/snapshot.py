@@ -23,7 +23,7 @@ from typing import Any, BinaryIO
 import click
 
 from raftkv.cli.answers import call_each
-from raftkv.cli.clients import caller_of
+from raftkv.cli.clients import caller_of, tls_of_settings
 from raftkv.cli.exits import Exit, Failure, bad_arguments
 from raftkv.cli.lazy import LazyGroup, positional_args
 from raftkv.cli.options import Integer, Settings, flag, settings_of
@@ -171,7 +171,7 @@ def _pieces(settings: Settings, *, allow_stale: bool) -> Generator[Any, None, No
             while (message := stream.read()) is not None:
                 yield SnapshotResponse.FromString(message)
     except NoConnection as refusal:
-        raise summary(settings.endpoints, [refusal]) from None
+        raise summary(settings.endpoints, [refusal], tls_of_settings(settings)) from None
 
 
 def _save_stopped(path: Path, data_dir: Path, skip_entry: str) -> None:

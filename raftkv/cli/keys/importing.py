@@ -25,6 +25,7 @@ from raftkv.cli.lazy import command, positional_args
 from raftkv.cli.options import ENVIRONMENT_PREFIXES, OneOf, Settings, flag, wants_json
 from raftkv.cli.progress import Progress, bar
 from raftkv.errors import PermissionDenied, RequestError
+from raftkv.net.login_file import LOGIN_IN_VARIABLE
 
 if TYPE_CHECKING:
     from raftkv.cli.keys.changes import Change, Counts
@@ -236,7 +237,7 @@ def connection_flags(settings: Settings) -> Iterator[str]:
         has_variable = any(os.environ.get(prefix + name.upper()) for prefix in ENVIRONMENT_PREFIXES)
         if name == "endpoints":  # Also the default, because another shell might have $RAFTKV_ENDPOINTS.
             yield from (option, ",".join(value))
-        elif name in _NOT_IN_UNDO or (value == defaults[name] and not has_variable):
+        elif name in _NOT_IN_UNDO or (value == defaults[name] and not has_variable) or value == LOGIN_IN_VARIABLE:
             continue
         elif name in ("login", "secret_file", "cacert", "cert", "key") and value:
             yield from (option, os.path.abspath(value))

@@ -188,7 +188,7 @@ class Upstream:
                     return attempt.channel
                 assert attempt.error is not None, f"{attempt.endpoint} has neither a connection nor an error"
                 refusals[attempt.endpoint] = attempt.error
-        raise summary(list(refusals), list(refusals.values()))
+        raise summary(list(refusals), list(refusals.values()), self._tls)
 
     def _move_to(self, endpoint: str) -> None:
         order = self._in_turn()

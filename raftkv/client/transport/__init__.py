@@ -24,7 +24,7 @@ sends nothing for half a second while calls are waiting (`silence.py`), the clie
 If one of them answers first, it gets the new operations, and those unanswered ones that can be repeated safely. A client
 that writes often moves to the leader (`leader_search.py`), and any client leaves a distant member (`near_search.py`).
 It stays with the cluster that has answered first (`cluster_check.py`), and can learn the endpoints of its members
-(`member_follower.py`).
+(`member_follower.py`). It connects again when its login file is replaced (`login_follower.py`).
 
 **Connections** use HTTP/2 on the event loop (`raftkv.net.http2`, `channel.py`), or the program's grpcio channels
 (`grpcio_channel.py`). `interface.py` has what the two have in common. Only `access.py` opens channels. In a namespace, it

@@ -16,7 +16,7 @@ from typing import Any, Final, cast
 from raftkv.client.transport.interface import NO_SIGN_OF_LIFE
 from raftkv.errors import Code, RequestError
 from raftkv.net.client_tls import ClientTls
-from raftkv.net.connect_reason import HUNG_UP, reason_of
+from raftkv.net.connect_reason import HUNG_UP, reason_for_client
 from raftkv.net.connecting import close_once, first_to_accept, hand_to_loop, is_remote_address, resolved
 from raftkv.net.endpoints import target_of
 from raftkv.net.grpc_messages import Messages, framed
@@ -235,7 +235,7 @@ class Channel(asyncio.Protocol):
             await channel._settings_received
         except (OSError, ValueError, NotConnected) as error:
             await _let_close()
-            raise NotConnected(reason_of(error, tls=target.is_secure)) from None
+            raise NotConnected(reason_for_client(error, tls, tls=target.is_secure)) from None
         except asyncio.CancelledError:
             # Do not wait for `connection_lost`: uvloop omits it if `create_connection` is cancelled in its last step.
             channel._abort()

@@ -36,6 +36,7 @@ from raftkv.client.transport.outcomes import CLOSED, CallFailed, deadline_error
 from raftkv.client.transport.rights import name_rights_of
 from raftkv.client.transport.silence import Silence
 from raftkv.errors import Outcome, Unavailable
+from raftkv.net.connect_reason import advice_without_credential
 from raftkv.net.lookup import REFRESH_S, prefetch_addresses
 
 log = logging.getLogger("raftkv.client")
@@ -125,7 +126,8 @@ class Pool:
     def last_error(self) -> str:
         """The reason why there is no connection, if known."""
         refusals = {address: one.refusal for address, one in self._endpoints.items()}
-        return cannot_connect(self.addresses, refusals) + self._check.hint
+        text = cannot_connect(self.addresses, refusals)
+        return text + advice_without_credential(text, self._access.tls) + self._check.hint
 
     @property
     def has_leases(self) -> bool:
@@ -216,10 +218,17 @@ class Pool:
             self._lose(connection)
 
     def move_to(self, better: Connection, *, is_leader: bool) -> None:
-        """Replace the current connection, which has not failed, by one to the leader or to a nearer member."""
-        if self.current is not None:
-            self.retire(self.current)
+        """Replace the current connection, which has not failed, by one to the leader or to a nearer member.
+
+        One to the same endpoint has a new login (`login_follower.py`).
+        """
+        former = self.current
+        if former is not None:
+            self.retire(former)
         self._use(better)
+        if former is not None and former.address == better.address:
+            log.info("connected to %s with the new login", better.address)
+            return
         if is_leader:
             self.silence.moved_to_leader()
         else:

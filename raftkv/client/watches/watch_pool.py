@@ -235,14 +235,15 @@ class WatchPool:
 
     def _search_if_due(self, current: Connection) -> None:
         if self._near_search.begins(current):
-            search = asyncio.create_task(self._near_search.run(current, self._move_nearer))
+            search = asyncio.create_task(self._near_search.run(current, self.move))
             self._searches.add(search)
             search.add_done_callback(self._searches.discard)
 
-    async def _move_nearer(self, current: Connection, nearer: Connection, _distance_s: float) -> None:
+    async def move(self, current: Connection, better: Connection, _distance_s: float = 0.0) -> None:
+        """Continue the watches and waits of a working connection at a nearer member, or with a new login."""
         if self._pool.current is current:
-            nearer.end_batches()
-            self._pool.move_to(nearer, is_leader=False)
+            better.end_batches()
+            self._pool.move_to(better, is_leader=False)
             self._leave(current)
 
     async def _ask(self, connection: Connection) -> None:

@@ -212,7 +212,8 @@ class WatchTask:
         else:
             error = why if isinstance(why, RequestError) else failure_of(why).error_of(Outcome.NOT_APPLIED)
             is_final = isinstance(why, RequestError) or why.code in FINAL
-            if is_final and not stream.connection.wants_another_login(error.message, stream.began):
+            is_final = is_final and not stream.connection.wants_another_login(error.message, stream.began)
+            if is_final and not await stream.connection.ends_for_new_login(error.message):
                 # Add the missing permission to the text of a PermissionDenied.
                 name_right(Right("read", self.cursor.key, self.cursor.end), error, stream.connection.access)
                 raise error
