@@ -22,12 +22,14 @@ import raftkv
 from raftkv.adapters.clients import Store
 from raftkv.cli.serve.health_check import health_error
 from raftkv.lab.cluster.access import CertificateFiles
+from raftkv.net.secret import Secret
+from raftkv.net.secret_certificates import login_pem
 from raftkv.pb import paths, rpc_pb2
 from tests.certificate_files import Authority
 from tests.needs import needs
 from tests.secret.members import RAFTKV, Site, command, succeeds
 from tests.server.page.browser import chromium
-from tests.support import PROGRAM_S, WAIT_S, wait_for
+from tests.support import PROGRAM_S, WAIT_S, free_port, wait_for
 
 pytestmark = pytest.mark.long
 
@@ -48,6 +50,66 @@ async def test_both_clients_need_only_the_file_its_content_or_its_variable(shop,
     with raftkv.connect(namespace="shop/") as kv, kv.lock("deploy"):
         kv.queue("mails").put("hello")
         assert kv.get("mode").text == "blue"
+
+
+def test_a_login_can_be_given_as_text_which_no_output_quotes(running, shop, tmp_path):
+    text, as_root = shop.read_text().strip(), running.login("text", "--role=root").read_text()
+    with raftkv.connect(login=text) as kv:
+        assert (kv.get("shop/mode").text, "BEGIN" in repr(kv)) == ("blue", False)
+    assert succeeds("get", "shop/mode", RAFTKV_LOGIN=text) == "shop/mode\nblue\n"
+    (tmp_path / "keys.json").write_text('{"mode": "red"}')
+
+    imported = command("import", tmp_path / "keys.json", "--prefix=copy/", RAFTKV_LOGIN=as_root)
+    as_flag, damaged = command("--login", text, "get", "a"), command("get", "a", RAFTKV_LOGIN=text[:-30])
+
+    assert " revert " in imported.stdout + imported.stderr
+    assert "allowed: its path, or its text in $RAFTKV_LOGIN" in as_flag.stderr
+    assert (damaged.returncode, "$RAFTKV_LOGIN: the login is damaged" in damaged.stderr) == (2, True)
+    assert not [one for one in (imported, as_flag, damaged) if "BEGIN" in one.stdout + one.stderr]
+
+
+def test_another_secret_is_named_and_a_stopped_member_is_not_blamed_on_it(running, tmp_path):
+    other, endpoints = Secret.create(), f"--endpoints={running.endpoints}"
+    login = login_pem(other, "shop.0123456789abcdef", [running.endpoints]).decode()
+    with raftkv.connect(login=login, timeout=1) as kv, pytest.raises(raftkv.Unreachable) as refusal:
+        kv.get("a")
+    errors = [
+        str(refusal.value),
+        command("lock", "--service", "a", "true", RAFTKV_LOGIN=login).stderr,
+        command(endpoints, "--dial-timeout=1s", "get", "a", RAFTKV_SECRET=other.text).stderr,
+        command(endpoints, "doctor", RAFTKV_SECRET=other.text).stderr,
+    ]
+    stopped = command(f"--endpoints=127.0.0.1:{free_port()}", "--dial-timeout=0.3s", "get", "a", RAFTKV_LOGIN=login)
+
+    assert [one for one in errors if "it has another secret" not in one or "certificate" in one] == []
+    assert stopped.stderr.endswith("connection refused\n")
+
+
+@pytest.mark.parametrize("scheme", ["", "https://"])
+def test_a_client_without_a_credential_is_told_how_to_get_one(running, scheme):
+    endpoint = scheme + running.endpoints
+    with raftkv.connect(endpoint, timeout=2) as kv, pytest.raises(raftkv.Unreachable, match="raftkv login create"):
+        kv.get("a")
+
+    for words in (["get", "a"], ["doctor"]):
+        assert command(f"--endpoints={endpoint}", *words).stderr.count("raftkv login create") == 1
+
+
+@pytest.mark.parametrize(("prefix", "is_wide"), [("wide", True), ("wide/", False), ("wide:", False)])
+def test_a_prefix_that_ends_within_a_word_gets_a_warning(running, prefix, is_wide):
+    done = command(running.with_secret, f"--endpoints={running.endpoints}", "login", "create", "w", "--prefix", prefix)
+
+    assert (done.returncode, "also grants keys such as wide2/" in done.stderr) == (0, is_wide)
+
+
+def test_a_login_can_revoke_itself_and_an_interrupted_revocation_can_be_repeated(running):
+    interrupted, own = running.login("admin", "--prefix=a/"), running.login("admin", "--role=root")
+    running.as_root("user", "delete", interrupted.stem)
+
+    revoked = succeeds("--login", own, "login", "revoke", "admin")
+
+    assert revoked == f"revoked {interrupted.stem}\nrevoked {own.stem}\n"
+    assert "admin." not in running.as_root("role", "list") + running.as_root("user", "list")
 
 
 def test_the_adapters_take_a_login(shop):
@@ -123,7 +185,7 @@ def test_a_login_refuses_a_plain_endpoint_and_other_files(running, shop):
         raftkv.connect(f"http://{running.endpoints}", login=shop)
     with pytest.raises(raftkv.ConfigError, match="cannot be combined with login"):
         raftkv.connect(login=shop, ca_cert=shop)
-    with pytest.raises(raftkv.ConfigError, match=r"^login: .* holds no certificate"):
+    with pytest.raises(raftkv.ConfigError, match=r"^login: .* is not a login file"):
         raftkv.connect(login=running.secret_file)
 
     assert "needs TLS" in command(f"--endpoints=http://{running.endpoints}", "get", "a", RAFTKV_LOGIN=shop).stderr
@@ -135,6 +197,9 @@ def test_a_flag_beats_the_variables_and_a_login_beats_the_secret(running, shop):
     assert "permission denied" in command("user", "list", **variables).stderr
     assert "root" in succeeds(running.with_secret, f"--endpoints={running.endpoints}", "user", "list", **variables)
     assert "# raftkv login" in succeeds("login", "create", "new", "--role=root", **variables)
+    assert shop.stem in succeeds("login", "list", **variables)
+    assert "revoked new." in succeeds("login", "revoke", "new", **variables)
+    assert "pass --secret-file" in command("doctor", **variables).stderr
 
 
 def test_grpcio_takes_the_file_for_all_three_arguments(running, shop):
