@@ -19,12 +19,12 @@ import pytest
 
 import raftkv
 import raftkv.testing
-from tests.compat.packages import HOME, create_once, run
 from tests.needs import needs
+from tests.pinned import installed
 from tests.support import PROGRAM_S, WAIT_S, free_port, wait_for
 
 EXAMPLE = Path(__file__).parents[2] / "docs/examples/django"
-PACKAGES = ("gunicorn==27.0.1", "pyuwsgi==2.0.30.post1", "psycopg2-binary==2.9.13")
+PACKAGES = ("gunicorn", "pyuwsgi", "psycopg2-binary")
 SERVERS = {
     "gunicorn": ("from gunicorn.app.wsgiapp import run; run()", "shop.wsgi --workers 2 --bind"),
     "uwsgi": (
@@ -144,11 +144,8 @@ def kill(process: subprocess.Popen[bytes]) -> None:
 
 @pytest.fixture
 def shop(tmp_path: Path) -> Iterator[Shop]:
-    folder = HOME / "django-example"
-    command = [sys.executable, "-m", "pip", "install", "--quiet", "--target", str(folder / "packages"), *PACKAGES]
-    create_once(folder, PACKAGES, lambda: run(command, folder))
     with ExitStack() as stack:
-        yield Shop(stack, tmp_path, folder / "packages")
+        yield Shop(stack, tmp_path, installed(*PACKAGES))
 
 
 @pytest.mark.rotated

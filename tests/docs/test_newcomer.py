@@ -19,6 +19,7 @@ import pytest
 from tests.docs.page import ROOT, TUTORIAL, Page
 from tests.docs.shell import examples, shell
 from tests.needs import missing, needs
+from tests.pinned import pip_variables
 from tests.wheels import copy_source
 
 pytestmark = needs("unshare", "nsenter", "ip")
@@ -51,11 +52,11 @@ def inside():
 
 @pytest.fixture
 def environment(tmp_path):
-    """That of a new login, with this user's settings for pip."""
+    """That of a new login, with this user's settings for pip, and our pinned versions."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(("RAFTKV_", "ETCD", "PYTHON"))}
     for name in (".config", ".pip", ".cache"):
         (tmp_path / name).symlink_to(Path.home() / name)
-    return kept | {"HOME": str(tmp_path), "PATH": f"{sys.base_prefix}/bin:{os.defpath}"}
+    return kept | pip_variables(tmp_path) | {"HOME": str(tmp_path), "PATH": f"{sys.base_prefix}/bin:{os.defpath}"}
 
 
 @pytest.fixture

@@ -15,14 +15,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.compat.packages import HOME, create_once, run
 from tests.embedded.conftest import member_process_in
 from tests.embedded.test_web_application import EXAMPLE, ask, is_up
+from tests.pinned import installed
 from tests.support import free_port, wait_for
 
 pytestmark = pytest.mark.long
 
-SERVERS = ("gunicorn==27.0.1", "uvicorn==0.58.0")
 ASYNC_APPLICATION = """
 import contextlib, os, raftkv.aio
 
@@ -43,11 +42,7 @@ async def app(scope, receive, send):
 @pytest.fixture(scope="module")
 def environment() -> Mapping[str, str]:
     """Variables with which Python finds the servers."""
-    folder = HOME / "web-servers"
-    packages = folder / "packages"
-    command = [sys.executable, "-m", "pip", "install", "--quiet", "--target", str(packages), *SERVERS]
-    create_once(folder, SERVERS, lambda: run(command, folder))
-    return {**os.environ, "PYTHONPATH": str(packages)}
+    return {**os.environ, "PYTHONPATH": str(installed("gunicorn", "uvicorn"))}
 
 
 @contextmanager

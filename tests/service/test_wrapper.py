@@ -23,8 +23,8 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.system.process import ProcessRef, end_all, family_of, processes_with
 from raftkv.testing import cluster
 from tests.client.bad_network import relays_to
-from tests.compat.packages import HOME, create_once, run
 from tests.needs import missing, needs
+from tests.pinned import installed
 from tests.rigs.production import production
 from tests.server.grpc_api import Failed
 from tests.server.process import servers_in
@@ -39,7 +39,6 @@ SERVICE = [sys.executable, "-m", "raftkv", "lock", "--service"]
 SERVER = "echo $$; exec sleep 600"
 WITH_DAEMON = f"""(setsid sh -c 'trap "" TERM; {SERVER}' &); exec sleep 600"""
 """Its worker has no parent, has a session of its own, and ignores SIGTERM."""
-CELERY = "celery==5.7.0"
 MIXED = "--kill-mode=mixed"
 POOL = """
 import subprocess, signal, sys
@@ -219,7 +218,7 @@ def test_only_mixed_mode_lets_a_pool_finish_its_job_at_a_stop(start, tmp_path, f
 
 
 def test_celery_finishes_its_task_at_a_switchover_in_mixed_mode(kv, start, tmp_path):
-    celery = f"cd $TEST && PYTHONPATH={celery_packages()}:{Path(__file__).parent} exec {sys.executable} -m celery -A"
+    celery = f"cd $TEST && PYTHONPATH={installed('celery')}:{Path(__file__).parent} exec {sys.executable} -m celery -A"
     wrapper = start(f"{celery} celery_app worker --concurrency=1 --without-mingle --without-gossip", MIXED)
     wait_for((tmp_path / "started").exists, "the task")
 
@@ -231,13 +230,6 @@ def test_celery_finishes_its_task_at_a_switchover_in_mixed_mode(kv, start, tmp_p
     with kv.lock("web", timeout=PROGRAM_S):
         assert (tmp_path / "finished").exists()
     assert wrapper.wait(PROGRAM_S) == 0
-
-
-def celery_packages():
-    folder = HOME / "celery"
-    command = [sys.executable, "-m", "pip", "install", "--quiet", "--target", str(folder / "packages"), CELERY]
-    create_once(folder, CELERY, lambda: run(command, folder))
-    return folder / "packages"
 
 
 @pytest.mark.parametrize(
