@@ -8,19 +8,19 @@ DEMO_STAMP := $(VENV)/.installed-demo
 WORKERS ?= 3
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled optimized demo test test-long test-release test-all keep-times hunt coverage sim mutants fuzz check format bench figures nemesis nemesis-production reach year proto lock reference docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
+.PHONY: help setup compiled optimized demo test test-long test-release test-python test-newest test-all keep-times hunt coverage sim mutants fuzz check format bench figures nemesis nemesis-production reach year proto lock reference docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*?## ' $(MAKEFILE_LIST) | awk -F':.*?## ' '{printf "  make %-12s %s\n", $$1, $$2}'
 
 setup: $(STAMP) ## Create .venv and install raftkv with its pinned dependencies
 
-$(STAMP): requirements.lock
+$(STAMP): requirements.lock requirements-3.15.txt
 $(DEMO_STAMP): raftkv/install/server.lock
 $(STAMP) $(DEMO_STAMP): pyproject.toml
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
 	$(BIN)/pip install --quiet --disable-pip-version-check --no-deps --require-hashes -r $(filter %.lock,$^)
-	$(BIN)/pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation --editable .
+	$(BIN)/pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation $(addprefix -r ,$(filter %.txt,$^)) --editable .
 	@touch $@ $(DEMO_STAMP)
 
 demo: $(DEMO_STAMP) ## Kill the leader of a local cluster of three and check that no write is lost
@@ -32,20 +32,33 @@ compiled: $(STAMP)
 
 PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist worksteal
 
-test: compiled ## Test every package and one failover, in about two minutes
+test: compiled ## Test every package, each main feature and one failover, within two minutes
 	$(PYTEST) -m "not long" $(ARGS)
 
-test-long: compiled ## Run the tests that are slow or need other programs; ROTATION=COMMIT repeats the choice of cases of that commit
+test-long: compiled ## Run the tests that are slow or need other programs; ARGS=--part=store runs a part, and ROTATION=COMMIT repeats the choice of cases of that commit
 	$(PYTEST) -m "long and not before_release" $(ARGS)
 
 test-release: compiled ## Run the tests that CI leaves out: soaks, other systems, the remaining rotated cases, and new seeds that follow from the commit
 	$(PYTEST) -m before_release $(ARGS)
 
+test-python: compiled ## Run the tests of `make test`, and the long ones that each supported Python must pass
+	$(PYTEST) -m "not long or each_python" $(ARGS)
+
+NEWEST := .raftkv/newest
+INSTALLING_TESTS := tests/adapters/test_example.py tests/docs/test_newcomer.py tests/embedded/test_servers.py tests/service/test_wrapper.py
+test-newest: $(STAMP) ## Run `make test-python` and the tests that install packages, with the newest allowed version of each package
+	$(BIN)/python -m venv --clear $(NEWEST)
+	$(NEWEST)/bin/pip install --quiet --disable-pip-version-check --upgrade --editable '.[server,dev,docs]'
+	@touch $(NEWEST)/.installed
+	NEWEST_PACKAGES=1 $(MAKE) test-python VENV=$(NEWEST)
+	NEWEST_PACKAGES=1 $(MAKE) test-all VENV=$(NEWEST) ARGS="$(INSTALLING_TESTS)"
+
 test-all: compiled ## Run all tests
 	$(PYTEST) $(ARGS)
 
 keep-times: ## Keep the times of each test file from the last `.ci/run`; later runs begin with the longest
-	cp .raftkv/times/quick.tsv .raftkv/times/long.tsv tests/times/
+	cp .raftkv/times/quick.tsv tests/times/
+	{ head -n 1 .raftkv/times/quick.tsv; tail -q -n +2 .raftkv/times/long-*.tsv | sort -rn; } >tests/times/long.tsv
 
 hunt: compiled ## Run the tests of `make test` beside a busy loop on each processor, to find races: ROUNDS=3
 	$(BIN)/python -m tests.hunt --rounds $(or $(ROUNDS),3) -- $(PYTEST) -m "not long" $(ARGS)
@@ -149,11 +162,13 @@ crash-points: $(STAMP) ## Kill a process at each of its disk system calls and op
 proto: $(STAMP) ## Generate raftkv/pb from proto/
 	$(BIN)/python proto/generate.py .
 
-PIN := $(BIN)/pip-compile --quiet --generate-hashes --allow-unsafe --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-trusted-host
-lock: $(STAMP) ## Update the pinned dependencies in requirements.lock, and the part of them that a node needs
-	$(PIN) --extra cli --extra server --extra dev --extra docs --output-file requirements.lock pyproject.toml
+PIN := $(BIN)/pip-compile --quiet --allow-unsafe --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-trusted-host
+lock: $(STAMP) ## Update the pinned dependencies in requirements.lock, the part of them that a node needs, and the packages that tests install
+	$(PIN) --generate-hashes --extra cli --extra server --extra dev --extra docs --output-file requirements.lock pyproject.toml
+	sed -Ei.orig 's/^(contourpy|numpy)==[^ ]+/& ; python_version < "3.15"/' requirements.lock && rm requirements.lock.orig
 	cp requirements.lock raftkv/install/server.lock
-	$(PIN) --extra server --build-deps-for editable --constraint requirements.lock --no-annotate --no-header --output-file raftkv/install/server.lock pyproject.toml
+	$(PIN) --generate-hashes --extra server --build-deps-for editable --constraint requirements.lock --no-annotate --no-header --output-file raftkv/install/server.lock pyproject.toml
+	$(PIN) --no-annotate --no-header --output-file tests/packages.lock tests/packages.in
 
 reference: $(STAMP) ## Generate docs/reference from the help texts of the commands
 	$(BIN)/python docs/site/commands.py

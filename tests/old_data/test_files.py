@@ -15,7 +15,7 @@ from raftkv.storage import OS_FILES
 from raftkv.storage.recovery import replay
 from tests.old_data.files import keys_in, releases_with, unpack
 
-pytestmark = pytest.mark.parametrize("release", releases_with("keys"))
+pytestmark = [pytest.mark.long, pytest.mark.each_python, pytest.mark.parametrize("release", releases_with("keys"))]
 
 
 @pytest.mark.parametrize("cluster", ["lagging", "never-run"])

@@ -27,6 +27,8 @@ from raftkv.pb import lock_pb2, paths, rpc_pb2, store_pb2
 from tests.rigs.memory_loads import WAIT_S, Target, as_json, enable_users, serve_with_limit, under
 from tests.support import eventually, wait_for
 
+pytestmark = [pytest.mark.long, pytest.mark.each_python]
+
 LIMIT_MIB = 120
 """It leaves the smallest budget, 16 MiB, however much the member needs for itself."""
 VALUE = bytes(250_000)
@@ -123,14 +125,12 @@ def test_the_client_reads_more_than_the_budget(target: Target) -> None:
             assert len(mirror) == COUNT
 
 
-@pytest.mark.long
 def test_commands_read_more_than_the_budget(target: Target) -> None:
     assert command(target, "get", "big/", "--prefix", "--raw") == VALUE * COUNT
     assert len(command(target, "ls", "big/").splitlines()) == COUNT
     assert command(target, "export", "big/").count(b'"big/') == COUNT
 
 
-@pytest.mark.long
 def test_the_doctor_names_the_user_who_was_refused(target: Target) -> None:
     target.at_once(paths.RANGE, [rpc_pb2.RangeRequest(**under(b"big/"))], calls=1)
 

@@ -5,8 +5,12 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 from tests.docs.page import ROOT
 from tests.support import PROGRAM_S, WAIT_S
+
+pytestmark = [pytest.mark.long, pytest.mark.each_python]
 
 
 def test_generated_programs_never_hang_and_leave_nothing_behind():

@@ -30,6 +30,8 @@ from raftkv.state.mvcc.start_cache import CACHE_FILE, DRAFT_FILE
 from raftkv.state.mvcc.store import Store
 from tests.state.machine.support import batch, open_machine, put
 
+pytestmark = [pytest.mark.long, pytest.mark.each_python]
+
 USED = "has saved the decoding"
 OLD = b"an old value"
 
@@ -180,7 +182,6 @@ def test_a_damaged_cache_is_deleted(state, share, damage, caplog) -> None:
     assert not (state / "scratch" / CACHE_FILE).exists()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("change", "is_used"), [("", True), ("lmdb.version = lambda **_: (0, 9, 1)", False)])
 def test_only_the_same_version_of_lmdb_uses_a_cache(state, change, is_used) -> None:
     program = f"""import lmdb, pathlib, sys
