@@ -13,9 +13,9 @@ import pytest
 from tests.compat.packages import HOME, FetchError, create_once, run
 from tests.needs import missing
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.before_release
 
-PYTHON = "python=3.14"
+PYTHON = "python=3.15"
 FOLDER = HOME / "newest-python"
 MAKE = ("make", f"VENV={FOLDER / 'venv'}", f"PYTHON={FOLDER / 'environment/bin/python'}")
 TESTS = "tests/client tests/testing"
@@ -47,7 +47,6 @@ def test_the_client_keeps_its_promises_on_the_newest_python() -> None:
     make("--assume-old=compiled", "test", "WORKERS=0", "ARGS=tests/client/promises")
 
 
-@pytest.mark.before_release
 @pytest.mark.usefixtures("_newest_python")
 def test_clusters_and_clients_run_on_the_newest_python() -> None:
     make("test", "WORKERS=2", f"ARGS={TESTS} -m 'not before_release'")

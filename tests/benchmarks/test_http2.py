@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 
-@pytest.mark.long
+@pytest.mark.before_release
 def test_the_http2_benchmark_measures_every_server():
     command = [sys.executable, "-m", "benchmarks.http2", "--rounds", "1", "--calls", "100", "--json"]
 

@@ -14,6 +14,7 @@ from tests.server.process import servers_in
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.before_release
 def test_the_local_benchmark_compares_new_clusters_of_both_systems(needs_etcd, tmp_path, monkeypatch):
     monkeypatch.setattr(local, "RESULTS", tmp_path)
 

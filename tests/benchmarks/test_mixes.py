@@ -71,6 +71,7 @@ def test_the_mixes_refuse_more_callers_than_they_have_keys_for():
     assert "201 is not in the range 1 to 200" in CliRunner().invoke(main, ["--callers=1,201"]).output
 
 
+@pytest.mark.before_release
 @needs("go")
 def test_the_go_client_gets_right_answers_in_every_mix_and_notices_missing_keys():
     readers = ("get", "update", "list-5", "random-range", "random-txn")
