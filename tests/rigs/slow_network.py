@@ -31,7 +31,7 @@ TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
 QUEUE_S = 0.1
 """A packet that would wait longer for its sender's link is dropped, as by a router."""
 URGENT = ("setsid", "nice", "-n", "-20")
-"""Runs a command ahead of the other work on this host, because a process that waits for a processor looks like a broken
+"""Runs the relay ahead of the other work on this host, because a relay that waits for a processor looks like a broken
 link. Linux can share the processors between sessions first, and then a nice value counts only within its session.
 """
 

@@ -21,10 +21,11 @@ from raftkv.net.caller import Caller, Timeouts
 from raftkv.pb import paths
 from tests.needs import needs
 from tests.rigs.hosts import Host
-from tests.rigs.slow_network import URGENT, Link, distant_hosts
+from tests.rigs.slow_network import Link, distant_hosts
 from tests.support import PROGRAM_S, memory_directory, wait_for
 
 pytestmark = [
+    pytest.mark.alone,  # A node that waits for a processor looks like a broken link.
     needs("ip", "nsenter", "unshare"),
     pytest.mark.skipif(os.geteuid() != 0 or not Path("/dev/net/tun").exists(), reason="needs root and /dev/net/tun"),
 ]
@@ -44,7 +45,7 @@ def serve(stack: ExitStack, host: Host, directory: Path, *flags: str) -> Caller:
         *(f"--listen-peer-urls={url}:2380", "--snapshot-count=1", *WATCHDOGS_OFF, *flags),
     )
     log = stack.enter_context((directory / f"{host.address}.log").open("w"))
-    node = stack.enter_context(subprocess.Popen([*URGENT, *command], stderr=log))
+    node = stack.enter_context(subprocess.Popen(command, stderr=log))
     stack.callback(node.kill)
     return stack.enter_context(Caller([socket], Timeouts(call_s=PROGRAM_S / 2, dial_s=PROGRAM_S / 2)))
 
