@@ -16,7 +16,14 @@ from pathlib import Path
 
 import pytest
 
-pytest_plugins = ["tests.alone", "tests.needs", "tests.rotation", "tests.times.plugin", "tests.forking.plugin"]
+pytest_plugins = [
+    "tests.alone",
+    "tests.needs",
+    "tests.parts",
+    "tests.rotation",
+    "tests.times.plugin",
+    "tests.forking.plugin",
+]
 
 PARAMETER_CHARACTERS_MAX = 60
 ALL_LONG = re.compile(rb"^pytestmark = \[?pytest\.mark\.long\b", re.MULTILINE)

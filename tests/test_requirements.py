@@ -4,17 +4,25 @@ import re
 import tomllib
 from pathlib import Path
 
+import yaml
 from packaging.requirements import Requirement
+
+from tests.parts import PARTS
+from tests.pinned import pins
 
 ROOT = Path(__file__).parents[1]
 
 
-def pins(name):
-    return set(re.findall(r"^\S+==\S+", (ROOT / name).read_text(), re.MULTILINE))
-
-
 def test_the_demo_and_installations_run_on_the_versions_that_the_tests_use():
     assert set() < pins("raftkv/install/server.lock") < pins("requirements.lock")
+
+
+def test_the_hosted_workflow_runs_each_supported_python_and_each_part():
+    jobs = yaml.safe_load((ROOT / ".github/workflows/test.yml").read_text())["jobs"]
+    supported = re.findall(r"Python :: (3\.\d+)", (ROOT / "pyproject.toml").read_text())
+
+    assert jobs["python"]["strategy"]["matrix"]["python"] == supported
+    assert jobs["part"]["strategy"]["matrix"]["part"] == list(PARTS)
 
 
 def test_lmdb_versions_that_crash_a_node_are_excluded() -> None:
