@@ -12,9 +12,9 @@ from __future__ import annotations
 
 from raftkv.client.asynchronous import AsyncClient, AsyncRange, AsyncTxn
 from raftkv.client.connecting import connect_async as connect
-from raftkv.client.coordination.electing import AsyncElection, AsyncObservation
-from raftkv.client.coordination.leasing import AsyncLease, AsyncLost
-from raftkv.client.coordination.locking import AsyncLock
+from raftkv.client.coordination.asyncio_wrappers import AsyncElection, AsyncLease, AsyncLock
+from raftkv.client.coordination.electing import AsyncObservation
+from raftkv.client.coordination.leasing import AsyncLost
 from raftkv.client.coordination.registering import AsyncRegistration
 from raftkv.client.maintenance import AsyncMaintenance
 from raftkv.client.scheduling.every import AsyncRun, AsyncSchedule

@@ -52,6 +52,46 @@ from __future__ import annotations
 from collections.abc import Collection
 from enum import Enum, IntEnum
 
+__all__ = [
+    "Cancelled",
+    "Code",
+    "Compacted",
+    "ConfigError",
+    "CorruptionError",
+    "DataDirError",
+    "DataLoss",
+    "DataLostError",
+    "DeadlineExceeded",
+    "DiskFullError",
+    "DivergedError",
+    "FailedPrecondition",
+    "FutureRevision",
+    "InvalidArgument",
+    "LeaseLost",
+    "ListenError",
+    "MemberRemovedError",
+    "MemberStartError",
+    "NotFound",
+    "OutOfRange",
+    "Outcome",
+    "PeerDataError",
+    "PeerDiverged",
+    "PeerError",
+    "PeerTooOld",
+    "PermissionDenied",
+    "RaftkvError",
+    "RequestError",
+    "ResourceExhausted",
+    "SessionExpired",
+    "StillTaken",
+    "StorageError",
+    "Unauthenticated",
+    "Unavailable",
+    "Unimplemented",
+    "Unreachable",
+    "Unserved",
+]
+
 
 class Code(IntEnum):
     """gRPC status codes, https://grpc.io/docs/guides/status-codes/."""

@@ -39,4 +39,4 @@ def _change_all(t: Trial, store: JobStore, change: Callable[[StoredJob], TxnRequ
     items = by_key(store.jobs, list(t.node.kv.range(prefix=store.jobs)))
     changes = [RequestOp(request_txn=change(StoredJob(key, item))) for key, item in items.items()]
     for first in range(0, len(changes), JOBS_PER_TXN):
-        finished(t.node.kv.sender.send(calls.txn(TxnRequest(success=changes[first : first + JOBS_PER_TXN])), None))
+        finished(t.node.kv._sender.send(calls.txn(TxnRequest(success=changes[first : first + JOBS_PER_TXN])), None))

@@ -9,8 +9,6 @@ import tomllib
 from pathlib import Path
 from types import ModuleType
 
-import raftkv
-
 DOCS = Path(__file__).parents[1]
 OTHER_SUBJECTS = {
     "fixtures": ["raftkv.testing"],
@@ -26,16 +24,6 @@ OTHER_SUBJECTS = {
 }
 """The pages of the API reference that follow those of the table in api.md."""
 LOW_LEVEL = tomllib.loads(Path(__file__).with_name("low_level.toml").read_text())
-INTERNAL_MEMBERS = {"__init__", "__new__", "client", "finish", "inner", "only_user", "write", "write_done"}
-INTERNAL_BY_CLASS = {
-    "Attempt": {"commit", "find"},
-    "Client": {"sender"},
-    "Condition": {"compare", "namespace", "others"},
-    "Schedule": {"id_of"},
-    "Txn": {"counters", "expiring"},
-    "TxnBuilder": {"counters", "expiring"},
-    "TxnOperation": {"counter", "expiring", "namespace", "op"},
-}
 ALIASES = {
     "durations": "Duration",
     "net.client_tls": "Pem",
@@ -80,16 +68,12 @@ def public_names(module: ModuleType) -> list[str]:
 
 
 def hidden_members(cls: type) -> set[str]:
-    """Return the members of a public class that are internal, although their names have no underscore."""
+    """Return the members of a class of the low-level API that are internal, although their names have no underscore."""
     package = ".".join(cls.__module__.split(".")[:2])
     if package in LOW_LEVEL:
         members = {*dir(cls), *(name for base in cls.__mro__ for name in declared_attributes(base))}
         return {name for name in members if name[0] != "_"} - set(LOW_LEVEL[package][cls.__name__].split())
-    if package != "raftkv.client" or cls is raftkv.Writable:
-        return set()
-    # The members of an asyncio class are public only if its blocking twin has them.
-    twin = getattr(raftkv, cls.__name__.removeprefix("Async"), cls)
-    return INTERNAL_MEMBERS | INTERNAL_BY_CLASS.get(twin.__name__, set()) | set(dir(cls)) - set(dir(twin))
+    return set()
 
 
 def declared_attributes(cls: type) -> list[str]:

@@ -129,9 +129,7 @@ def section(title: str, target: Any) -> Iterator[str]:
 
 
 def further_errors() -> Iterator[str]:
-    for name, cls in inspect.getmembers(raftkv.errors, inspect.isclass):
-        if cls.__module__ == "raftkv.errors" and name not in raftkv.__all__ and not name.startswith("_"):
-            yield f"raftkv.errors.{name}"
+    return (f"raftkv.errors.{name}" for name in raftkv.errors.__all__ if name not in raftkv.__all__)
 
 
 def python_page() -> Iterator[str]:

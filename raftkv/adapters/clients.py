@@ -78,7 +78,7 @@ class Store:
         Keys with similar TTLs share a lease (`raftkv.client.ttl_leases`). If it `is_evictable`, a full store may delete
         its keys early.
         """
-        sender = self.kv.sender
+        sender = self.kv._sender
         leases, end = sender.evictable if is_evictable else sender.expiry, time.monotonic() + sender.timeout
         while True:
             # Use a cached lease, or block for a new one. The coroutines of a blocking client never suspend.

@@ -99,7 +99,7 @@ def add(
     Returns:
         The new value and version. None if nothing was added, for whatever reason; the caller then uses `update`.
     """
-    if not kv.sender.can_add(by, most or 0):
+    if not kv._sender.can_add(by, most or 0):
         return None
     low, high = (bytes(head if isinstance(head, Entry) else Entry(head, at)) for at in (time.time(), NEVER))
     done = _increment(kv, key, by=by, most=most, head_min=low, head_max=high, tail=tail)
@@ -111,8 +111,8 @@ def add(
 
 
 def _change(kv: Client, key: str, change: Change, lease: int) -> None:
-    finished(kv.sender.change(key.encode(), change, None, lease=lease, reads_first=True))
+    finished(kv._sender.change(key.encode(), change, None, lease=lease, reads_first=True))
 
 
 def _increment(kv: Client, key: str, **fields: Any) -> store_pb2.IncrementResponse:
-    return finished(kv.sender.send(increment_of(key=key.encode(), **fields), None))
+    return finished(kv._sender.send(increment_of(key=key.encode(), **fields), None))

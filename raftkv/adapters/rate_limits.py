@@ -128,7 +128,7 @@ class RaftkvStorage(Storage, MovingWindowSupport, SlidingWindowCounterSupport):
             return Entry(bytes(Json([window, previous, current + amount])), (window + 2) * expiry)
 
         kv, name = self._store.kv, self._key("sliding", key)
-        if kv.sender.can_add(amount) and (item := kv.get(name)) is not None:
+        if kv._sender.can_add(amount) and (item := kv.get(name)) is not None:
             window, previous, current, left_s = _windows_in(item, expiry)
             most = limit - math.floor(previous * left_s / expiry)
             if current + amount > most:

@@ -40,8 +40,8 @@ def read_each(kv: Client, read: Read[T], names: Sequence[bytes]) -> Iterator[T]:
     """Yield the result of `read` for each name, in order."""
 
     async def read_part(part: Sequence[bytes], engine: Engine) -> list[T]:
-        requester = _LoopRequester(engine, kv.sender.timeout)
+        requester = _LoopRequester(engine, kv._sender.timeout)
         return await asyncio.gather(*(read(requester, name) for name in part))
 
     for first in range(0, len(names), NAMES_AT_ONCE):
-        yield from finished(kv.sender.run(partial(read_part, names[first : first + NAMES_AT_ONCE])))
+        yield from finished(kv._sender.run(partial(read_part, names[first : first + NAMES_AT_ONCE])))

@@ -1,6 +1,6 @@
 """`raftkv locks`: lists locks, semaphores and elections with their holders and waiters, and frees a holder.
 
-`ContenderInfo` describes a holder or a waiter, not a member of the cluster. `kv.sender` sends the requests of a client.
+`ContenderInfo` describes a holder or a waiter, not a member of the cluster. `kv._sender` sends the requests of a client.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ def locks_list(settings: Settings, arguments: tuple[str, ...]) -> None:
 
     with client_of(settings) as kv:
         try:
-            known = finished(find_locks(kv.sender, *map(os.fsencode, arguments)))
+            known = finished(find_locks(kv._sender, *map(os.fsencode, arguments)))
         except PermissionDenied:
             advice = f'use "{settings.program} locks list PREFIX" with keys that you may read'
             raise Failure(f"permission denied: {advice}") from None
@@ -90,12 +90,12 @@ def locks_release(settings: Settings, arguments: tuple[str, ...]) -> None:
     from raftkv.client.threads.forwarding import finished
 
     with client_of(settings) as kv:
-        lock = finished(read_lock(kv.sender, name))
+        lock = finished(read_lock(kv._sender, name))
     if lock is None:
         raise Failure(f'"{printable(arguments[0])}" is not held; "{settings.program} locks" lists the names')
     holder = _chosen(lock, *arguments[1:])
     with client_of(replace(settings, namespace="")) as whole:  # The holder's lease can have keys outside the namespace.
-        if not finished(release(whole.sender, os.fsencode(settings.namespace) + name, holder)):
+        if not finished(release(whole._sender, os.fsencode(settings.namespace) + name, holder)):
             raise Failure(f'{_called(holder)} has just left "{printable(lock.name)}"; nothing was changed')
     if is_json:
         echo_json({"name": lock.name, "released": asdict(holder)})

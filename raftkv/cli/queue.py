@@ -183,7 +183,7 @@ def queue_schedules(settings: Settings) -> None:
 
     with client_of(settings) as kv:
         try:
-            schedules = finished(stored_schedules(kv.sender, _namespaces(kv)))
+            schedules = finished(stored_schedules(kv._sender, _namespaces(kv)))
         except PermissionDenied:
             records = f"{settings.namespace}raftkv-schedules/ and {settings.namespace}schedules/"
             advice = "" if settings.namespace else "; for an application in a namespace, pass --namespace"
@@ -204,10 +204,10 @@ def _namespaces(kv: Client) -> set[bytes]:
 
     try:
         if kv.count() <= SEARCHED_KEYS_MAX:
-            return finished(search_keys(kv.sender, namespaces_in))
+            return finished(search_keys(kv._sender, namespaces_in))
     except PermissionDenied:
         return set()
-    if kv.sender.access.namespace is None:
+    if kv._sender.access.namespace is None:
         click.echo(
             "note: there are too many keys to search for namespaces; --namespace lists the schedules of one", err=True
         )
@@ -223,7 +223,7 @@ def _count_all(settings: Settings) -> None:
 
     with client_of(settings) as kv:
         try:
-            found = finished(find_queues(kv.sender))
+            found = finished(find_queues(kv._sender))
             unread = [name for name, summary in found.items() if summary is None]
             found.update(zip(unread, read_each(kv, summary_of, unread), strict=True))
         except PermissionDenied:

@@ -59,7 +59,7 @@ def retry_all(kv: Client, name: str) -> Iterator[tuple[list[str], bool]]:
 
 def _send(kv: Client, parts: Iterator[_Part]) -> Iterator[tuple[list[str], bool]]:
     async def have_succeeded(window: list[_Part]) -> list[bool]:
-        sent = [kv.sender.begin(calls.txn(part.request), kv.sender.timeout) for part in window]
+        sent = [kv._sender.begin(calls.txn(part.request), kv._sender.timeout) for part in window]
         return [await _has_succeeded(result) for result in sent]
 
     while window := list(islice(parts, CHUNKS_IN_FLIGHT)):
@@ -80,7 +80,7 @@ def _parts(
     kv: Client, store: JobStore, state: JobState, change_of: Callable[[JobInfo, Notes], TxnRequest]
 ) -> Iterator[_Part]:
     part = _Part()
-    for job, notes in _listed(JobReader(kv.sender, store, None), state):
+    for job, notes in _listed(JobReader(kv._sender, store, None), state):
         change = change_of(job, notes)
         if part.ids and not part.has_room_for(change):
             yield part

@@ -34,10 +34,10 @@ from raftkv.client.asynchronous import AsyncClient, AsyncRange, AsyncTxn
 from raftkv.client.bulk import Rows
 from raftkv.client.calls import Key, Old, Sort, Value
 from raftkv.client.connecting import Channels, connect
-from raftkv.client.coordination.electing import AsyncElection, AsyncObservation, Election, Observation
-from raftkv.client.coordination.leasing import AsyncLease
+from raftkv.client.coordination.asyncio_wrappers import AsyncElection, AsyncLease, AsyncLock
+from raftkv.client.coordination.electing import AsyncObservation, Election, Observation
 from raftkv.client.coordination.leasing_sync import Lease, LeaseLostEvent
-from raftkv.client.coordination.locking import AsyncLock, Lock
+from raftkv.client.coordination.locking import Lock
 from raftkv.client.coordination.registering import AsyncRegistration, Registration
 from raftkv.client.limits import Limits
 from raftkv.client.maintenance import Alarm, AsyncMaintenance, Maintenance, Target

@@ -12,25 +12,25 @@ from raftkv.durations import Duration
 class AsyncAdministration:
     """The methods of `AsyncClient` that manage a cluster. An `endpoint` must be one of the client's endpoints."""
 
-    sender: Sender
+    _sender: Sender
 
     async def compact(self, revision: int, *, physical: bool = False, timeout: Duration | None = None) -> CompactResult:
         """Delete the history before a revision. With `physical=True`, wait until it is gone from the member's disk."""
-        return await self.sender.send(calls.compact(revision, physical=physical), timeout)
+        return await self._sender.send(calls.compact(revision, physical=physical), timeout)
 
     async def status(self, endpoint: str | None = None, *, timeout: Duration | None = None) -> Status:
         """Return the status of the member at `endpoint`; by default, of the one that the client is using."""
-        return await self.sender.send_to(calls.status(), endpoint, timeout)
+        return await self._sender.send_to(calls.status(), endpoint, timeout)
 
     async def members(self, *, linearizable: bool = True, timeout: Duration | None = None) -> tuple[Member, ...]:
         """Return the members. With `linearizable=False`, a member answers from its own, possibly outdated state."""
-        return await self.sender.send(calls.members(linearizable=linearizable), timeout)
+        return await self._sender.send(calls.members(linearizable=linearizable), timeout)
 
     async def hash_kv(
         self, revision: int = 0, *, endpoint: str | None = None, timeout: Duration | None = None
     ) -> HashResult:
         """Return a hash of a member's keys and revisions up to `revision` (0: all). Equal data has equal hashes."""
-        return await self.sender.send_to(calls.hash_kv(revision), endpoint, timeout)
+        return await self._sender.send_to(calls.hash_kv(revision), endpoint, timeout)
 
     async def add_member(self, *peer_urls: str, learner: bool = False, timeout: Duration | None = None) -> Member:
         """Add a member. After `add_member` has returned, start the new member with the same peer URLs, an empty data
@@ -41,7 +41,7 @@ class AsyncAdministration:
             FailedPrecondition: another member uses one of the URLs, or too few members of the cluster have started.
             Unavailable: too few voters answer ("unhealthy cluster"), or no leader was found in time.
         """
-        return await self.sender.send(calls.add_member(peer_urls, learner=learner), timeout)
+        return await self._sender.send(calls.add_member(peer_urls, learner=learner), timeout)
 
     async def remove_member(self, member: int, *, timeout: Duration | None = None) -> tuple[Member, ...]:
         """Remove a member from the cluster. The removed member then stops by itself. Returns the remaining members.
@@ -50,7 +50,7 @@ class AsyncAdministration:
             NotFound: there is no such member.
             FailedPrecondition, Unavailable: the remaining members would have no quorum.
         """
-        return await self.sender.send(calls.remove_member(member), timeout)
+        return await self._sender.send(calls.remove_member(member), timeout)
 
     async def update_member(self, member: int, *peer_urls: str, timeout: Duration | None = None) -> tuple[Member, ...]:
         """Change the peer URLs of a member.
@@ -59,7 +59,7 @@ class AsyncAdministration:
             NotFound: there is no such member.
             FailedPrecondition: another member uses one of the URLs.
         """
-        return await self.sender.send(calls.update_member(member, peer_urls), timeout)
+        return await self._sender.send(calls.update_member(member, peer_urls), timeout)
 
     async def promote_member(self, member: int, *, timeout: Duration | None = None) -> tuple[Member, ...]:
         """Make a learner a voting member.
@@ -67,7 +67,7 @@ class AsyncAdministration:
         Raises:
             FailedPrecondition: the member is not a learner, or its log is still too far behind the log of the leader.
         """
-        return await self.sender.send(calls.promote_member(member), timeout)
+        return await self._sender.send(calls.promote_member(member), timeout)
 
     async def move_leader(self, member: int, *, endpoint: str, timeout: Duration | None = None) -> None:
         """Transfer the leadership to a member, and wait until this member is the leader. `endpoint` must be an endpoint
@@ -76,7 +76,7 @@ class AsyncAdministration:
         Raises:
             FailedPrecondition: `endpoint` does not belong to the leader, or `member` is not a voting member.
         """
-        await self.sender.send_to(calls.move_leader(member), endpoint, timeout)
+        await self._sender.send_to(calls.move_leader(member), endpoint, timeout)
 
     @property
     def maintenance(self) -> AsyncMaintenance:

@@ -18,9 +18,7 @@ from raftkv.client.bulk import Rows
 from raftkv.client.calls import Key, Old, Sort, Value
 from raftkv.client.closing import AsyncClosing
 from raftkv.client.coordination import lease_calls
-from raftkv.client.coordination.electing import AsyncElection
-from raftkv.client.coordination.leasing import AsyncLease
-from raftkv.client.coordination.locking import AsyncLock
+from raftkv.client.coordination.asyncio_wrappers import AsyncElection, AsyncLease, AsyncLock
 from raftkv.client.coordination.reader_queue import queue_of_lock
 from raftkv.client.coordination.registering import AsyncRegistration, Presence
 from raftkv.client.limits import Limits
@@ -65,7 +63,6 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
     Attributes:
         op: creates the operations of transactions, for example `kv.op.put(...)`.
-        sender: internal object that sends the requests.
     """
 
     op: Operations = OPERATIONS
@@ -84,13 +81,13 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         discover: bool = False,
     ) -> None:
         access = Access(tuple(endpoints), tls, login, channels, prefer_leader, namespace, discover=discover)
-        self.sender: AsyncSender = AsyncSender(access, timeout, limits)
-        self.op = Operations(self.sender.engine_provider.namespace)
+        self._sender: AsyncSender = AsyncSender(access, timeout, limits)
+        self.op = Operations(self._sender.engine_provider.namespace)
 
     @property
     def endpoints(self) -> tuple[str, ...]:
         """The given endpoints. With `discover=True`, those of the other members follow once the client has connected."""
-        return self.sender.access.all_endpoints
+        return self._sender.access.all_endpoints
 
     async def put(
         self,
@@ -117,7 +114,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             LeaseLost: the lease has expired or was revoked, so the client has not sent the write.
             RequestError: the request failed. Its `outcome` says whether the write might have been applied.
         """
-        return await self.sender.write(
+        return await self._sender.write(
             lambda of: calls.put(key, value, lease=of, previous=previous), lease, ttl, timeout
         )
 
@@ -152,14 +149,14 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             Compacted: a compaction has deleted the values at `revision`.
             FutureRevision: `revision` is greater than the current revision of the store.
         """
-        found = await self.sender.send(calls.get(key, revision=revision, serializable=serializable), timeout)
+        found = await self._sender.send(calls.get(key, revision=revision, serializable=serializable), timeout)
         return default if found is None else found
 
     async def require(
         self, key: Key, *, revision: int = 0, serializable: bool = False, timeout: Duration | None = None
     ) -> KeyValue:
         """Do the same as `get`, but raise KeyError if the key does not exist."""
-        found = await self.sender.send(calls.get(key, revision=revision, serializable=serializable), timeout)
+        found = await self._sender.send(calls.get(key, revision=revision, serializable=serializable), timeout)
         if found is None:
             raise KeyError(key)
         return found
@@ -193,7 +190,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             RequestError: some rows were not stored. The notes of the exception contain the number of stored rows. If
                 the failed transaction had only one row, the notes also contain the key of this row.
         """
-        return await bulk.put_many(self.sender, rows, lease=lease, progress=progress, ttl=ttl, timeout=timeout)
+        return await bulk.put_many(self._sender, rows, lease=lease, progress=progress, ttl=ttl, timeout=timeout)
 
     async def get_many(
         self, keys: Iterable[Key] | Key, *, revision: int = 0, timeout: Duration | None = None
@@ -205,11 +202,11 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             revision: read the state at this revision; 0: the current state.
             timeout: seconds for each read.
         """
-        return await bulk.get_many(self.sender, keys, revision=revision, timeout=timeout)
+        return await bulk.get_many(self._sender, keys, revision=revision, timeout=timeout)
 
     async def exists(self, key: Key, *, timeout: Duration | None = None) -> bool:
         """Return whether a key exists."""
-        return await self.sender.send(calls.exists(key), timeout)
+        return await self._sender.send(calls.exists(key), timeout)
 
     def __contains__(self, key: Key) -> bool:
         raise TypeError(f"`in` cannot wait for an answer: await kv.exists({key!r})")
@@ -224,7 +221,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         timeout: Duration | None = None,
     ) -> PutResult | None:
         """Store a value if the key does not exist; otherwise return None. Arguments as for `put`."""
-        return await self.sender.write(lambda of: calls.create(key, value, lease=of), lease, ttl, timeout)
+        return await self._sender.write(lambda of: calls.create(key, value, lease=of), lease, ttl, timeout)
 
     async def replace(
         self,
@@ -251,7 +248,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             ttl: delete the key after this number of seconds, as for `put`.
             timeout: seconds.
         """
-        return await self.sender.write(lambda of: calls.replace(key, value, old=old, lease=of), lease, ttl, timeout)
+        return await self._sender.write(lambda of: calls.replace(key, value, old=old, lease=of), lease, ttl, timeout)
 
     async def expire(self, key: Key, ttl: Duration | None, *, timeout: Duration | None = None) -> bool:
         """Give a key a new TTL in place of its TTL or lease, and keep its value. Returns False if it does not exist.
@@ -261,7 +258,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             ttl: seconds from now, as for `put`; None: the key becomes permanent.
             timeout: seconds.
         """
-        return await self.sender.write(lambda of: calls.attach(key, lease=of), 0, ttl, timeout) is not None
+        return await self._sender.write(lambda of: calls.attach(key, lease=of), 0, ttl, timeout) is not None
 
     async def time_to_live(self, key: Key, *, timeout: Duration | None = None) -> int | None:
         """Return the whole seconds until a key's TTL or lease ends; None if the key is permanent. `timeout` applies to
@@ -270,10 +267,10 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         Raises:
             KeyError: the key does not exist.
         """
-        item = await self.sender.send(calls.get(key), timeout)
+        item = await self._sender.send(calls.get(key), timeout)
         if item is None:
             raise KeyError(key)
-        return max(0, await self.sender.send(lease_calls.remaining_ttl(item.lease), timeout)) if item.lease else None
+        return max(0, await self._sender.send(lease_calls.remaining_ttl(item.lease), timeout)) if item.lease else None
 
     @overload
     async def increment(
@@ -325,7 +322,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         Raises:
             ConfigError: the value of the key or the argument `by` is not a whole number.
         """
-        return await self.sender.increment(key, by, least, lease, ttl, timeout)
+        return await self._sender.increment(key, by, least, lease, ttl, timeout)
 
     async def transact(
         self, function: Callable[[AsyncAttempt], Awaitable[D] | D], *, timeout: Duration | None = None
@@ -351,7 +348,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             DeadlineExceeded: other clients changed the keys during every attempt. Nothing was written.
             RequestError: the request failed. Its `outcome` says whether the write might have been applied.
         """
-        result: D = await transact(self.sender, AsyncAttempt, function, timeout)
+        result: D = await transact(self._sender, AsyncAttempt, function, timeout)
         return result
 
     @overload
@@ -431,10 +428,10 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             RequestError: the keys cannot be read.
         """
         task = MirrorTask(
-            self.sender.engine_provider,
+            self._sender.engine_provider,
             prefix,
             codec,
-            self.sender.seconds(timeout),
+            self._sender.seconds(timeout),
             on_change,
             on_error,
             allow_stale=allow_stale,
@@ -468,7 +465,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             timeout: seconds for each read request, and for a server to accept the watch.
         """
         return AsyncFollow(
-            self, followed(key, prefix), calls.checked_int("revision", revision), self.sender.seconds(timeout)
+            self, followed(key, prefix), calls.checked_int("revision", revision), self._sender.seconds(timeout)
         )
 
     def range(
@@ -520,7 +517,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             keys_only=keys_only,
             serializable=serializable,
         )
-        return AsyncRange(self, Pages(request), self.sender.seconds(timeout))
+        return AsyncRange(self, Pages(request), self._sender.seconds(timeout))
 
     async def count(
         self,
@@ -537,7 +534,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         `count("a")` counts from "a" to the last key. To check a single key, use `exists("a")`.
         """
         operation = calls.count(start, end, prefix=prefix, revision=revision, serializable=serializable)
-        return await self.sender.send(operation, timeout)
+        return await self._sender.send(operation, timeout)
 
     async def delete(
         self,
@@ -552,7 +549,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
         With `previous=True`, the result contains the deleted keys and their values.
         """
-        return await self.sender.send(calls.delete(key, prefix=prefix, end=end, previous=previous), timeout)
+        return await self._sender.send(calls.delete(key, prefix=prefix, end=end, previous=previous), timeout)
 
     def watch(
         self,
@@ -597,10 +594,10 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
                 or if a restore has taken back changes that it has received.
         """
         request = watch_request(key, end, prefix=prefix, revision=revision, previous=previous, only=only)
-        seconds = self.sender.seconds(timeout)
-        made_at = None if revision else self.sender.revision_now(request.key, seconds)
-        cursor = WatchCursor(request, progress=progress, history=self.sender.access.cluster.history)
-        return AsyncWatch(lambda: self.sender.engine().watch_pool(), cursor, seconds, made_at=made_at)
+        seconds = self._sender.seconds(timeout)
+        made_at = None if revision else self._sender.revision_now(request.key, seconds)
+        cursor = WatchCursor(request, progress=progress, history=self._sender.access.cluster.history)
+        return AsyncWatch(lambda: self._sender.engine().watch_pool(), cursor, seconds, made_at=made_at)
 
     def lease(
         self,
@@ -634,7 +631,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             RequestError: the lease was not granted.
         """
         return AsyncLease(
-            self.sender.engine_provider, ttl, timeout=self.sender.seconds(timeout), on_lost=on_lost, renew=renew
+            self._sender.engine_provider, ttl, timeout=self._sender.seconds(timeout), on_lost=on_lost, renew=renew
         )
 
     def register(
@@ -657,14 +654,14 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         Raises (when entered):
             RequestError: the key could not be stored.
         """
-        engine_provider = self.sender.engine_provider
+        engine_provider = self._sender.engine_provider
         return AsyncRegistration(
-            engine_provider, Presence(engine_provider, key, value, ttl, self.sender.seconds(timeout))
+            engine_provider, Presence(engine_provider, key, value, ttl, self._sender.seconds(timeout))
         )
 
     async def leases(self, *, timeout: Duration | None = None) -> tuple[int, ...]:
         """Return the IDs of all leases of the store, also in a namespace."""
-        return await self.sender.send(lease_calls.leases(), timeout)
+        return await self._sender.send(lease_calls.leases(), timeout)
 
     def lock(
         self,
@@ -707,7 +704,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             DeadlineExceeded: the lock was not free in time.
             LeaseLost: the lease was lost during the wait.
         """
-        engine_provider, limit = self.sender.engine_provider, self.sender.timeout
+        engine_provider, limit = self._sender.engine_provider, self._sender.timeout
         queue = queue_of_lock(engine_provider, name, shared, timeout=limit)
         return AsyncLock(
             engine_provider, name, ttl, timeout=limit, wait=timeout, lease=lease, on_lost=on_lost, queue=queue
@@ -733,7 +730,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             ttl: seconds after which a dead leader is replaced.
             on_lost: function that is called with the election when the leadership is lost.
         """
-        return AsyncElection(self.sender.engine_provider, name, ttl, timeout=self.sender.timeout, on_lost=on_lost)
+        return AsyncElection(self._sender.engine_provider, name, ttl, timeout=self._sender.timeout, on_lost=on_lost)
 
     def leading(
         self, name: Key, *, value: Value | None = None, ttl: Duration = 10, timeout: Duration | None = None
@@ -851,7 +848,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         Raises (when entered):
             DeadlineExceeded: there was no free slot in time.
         """
-        engine_provider, limit, number = self.sender.engine_provider, self.sender.timeout, checked_slots(slots)
+        engine_provider, limit, number = self._sender.engine_provider, self._sender.timeout, checked_slots(slots)
 
         def make() -> AsyncLock:
             queue = SlotQueue(engine_provider, name, number, timeout=limit)
@@ -915,7 +912,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
     def __getitem__(self, key: Key) -> KeyReference:
         """Refer to a key in a condition, without a request: `kv["config/mode"].value == b"blue"`."""
-        return KeyReference(key, self.sender.engine_provider.namespace)
+        return KeyReference(key, self._sender.engine_provider.namespace)
 
     async def close(self) -> None:
         """Release locks and elections, and close the connections. Later calls raise `Cancelled`.
@@ -923,19 +920,19 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         Leases from `lease()` are no longer renewed, and locks that use them end when they expire. If no server answers
         within half a second, the other locks and elections also remain until their leases expire.
         """
-        await self.sender.close()
+        await self._sender.close()
 
     def __del__(self) -> None:
-        sender = getattr(self, "sender", None)  # If `__init__` has failed, there is no `sender`.
+        sender = getattr(self, "_sender", None)  # If `__init__` has failed, there is no sender.
         if sender is not None and sender.is_unclosed:
             warnings.warn(f"unclosed {self!r}", ResourceWarning, source=self, stacklevel=2)
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Let `pickle` create a new client of the same cluster in another process."""
-        return _again, self.sender.arguments
+        return _again, self._sender.arguments
 
     def __repr__(self) -> str:
-        return repr(self.sender)
+        return repr(self._sender)
 
 
 def _again(access: Access, timeout: float, limits: Limits) -> AsyncClient:
@@ -982,14 +979,14 @@ class AsyncRange(AsyncIterator[KeyValue]):
         self._items = iter(await self._pages.read(self._read))
 
     async def _read(self, page: Operation[RangeResult]) -> RangeResult:
-        return await self._client.sender.send(page, self._timeout)
+        return await self._client._sender.send(page, self._timeout)
 
 
 class AsyncTxn(TxnBuilder):
     """A transaction. Create it with `AsyncClient.txn`."""
 
     def __init__(self, client: SendingClient) -> None:
-        super().__init__(client.sender.engine_provider.namespace)
+        super().__init__(client._sender.engine_provider.namespace)
         self._client = client
 
     async def commit(self, *, timeout: Duration | None = None) -> TxnResult:
@@ -998,4 +995,4 @@ class AsyncTxn(TxnBuilder):
         Raises:
             RequestError: the request failed. Its `outcome` says whether the write might have been applied.
         """
-        return await commit(self._client.sender, self, timeout)
+        return await commit(self._client._sender, self, timeout)

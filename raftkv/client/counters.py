@@ -224,7 +224,7 @@ def _changed(
 
 def _request(key: bytes, known: KeyValue | None, new: KeyValue | None) -> rpc_pb2.TxnRequest:
     """Create a transaction that stores the new value, if any, or reads the key if it has changed."""
-    request = TxnBuilder().when(unchanged(key, known)).request
+    request = TxnBuilder().when(unchanged(key, known))._request
     if new is not None:
         keeps = known is not None and known.lease == new.lease != 0  # This needs no permission for the lease.
         put = rpc_pb2.PutRequest(key=key, value=new.value, lease=0 if keeps else new.lease, ignore_lease=keeps)

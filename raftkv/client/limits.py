@@ -52,6 +52,8 @@ def _is_positive(number: object) -> bool:
 class Limits:
     """Limits of a client. The default limits suit most programs.
 
+    `flights_max`, `unary_flights_max`, `operations_max` and `bytes_max` are hints, which a later release may ignore.
+
     Attributes:
         flights_max: maximum number of batches in flight. More than a few batches in flight do not help, because each
             batch then contains fewer operations.

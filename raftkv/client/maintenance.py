@@ -58,18 +58,18 @@ class AsyncMaintenance:
         self._client = client
 
     def __repr__(self) -> str:
-        return f"<raftkv maintenance of {', '.join(self._client.sender.access.endpoints)}>"
+        return f"<raftkv maintenance of {', '.join(self._client._sender.access.endpoints)}>"
 
     async def alarms(self, *, timeout: Duration | None = None) -> tuple[Alarm, ...]:
         """Return the active alarms. With CORRUPT, the cluster rejects all writes; with NOSPACE, those that add data."""
-        return await self._client.sender.send(alarms(), timeout)
+        return await self._client._sender.send(alarms(), timeout)
 
     async def disarm(self, alarm: Alarm | None = None, *, timeout: Duration | None = None) -> tuple[Alarm, ...]:
         """Clear one alarm or all, and return the cleared alarms. NOSPACE is raised again if the database still exceeds
         its quota.
         """
-        active = await self._client.sender.send(alarms(), timeout) if alarm is None else (alarm,)
-        return tuple([one for each in active for one in await self._client.sender.send(disarm(each), timeout)])
+        active = await self._client._sender.send(alarms(), timeout) if alarm is None else (alarm,)
+        return tuple([one for each in active for one in await self._client._sender.send(disarm(each), timeout)])
 
     async def defragment(self, endpoint: str, *, timeout: Duration = DEFRAGMENT_TIMEOUT_S) -> None:
         """Defragment the database of a member, so that its free pages return to the file system. During the
@@ -78,13 +78,13 @@ class AsyncMaintenance:
         Raises:
             ResourceExhausted: the member has no space for the temporary copy of its database.
         """
-        await self._client.sender.send_to(defragment(), endpoint, timeout)
+        await self._client._sender.send_to(defragment(), endpoint, timeout)
 
     async def snapshot(
         self, target: Target, *, endpoint: str | None = None, allow_stale: bool = False, timeout: Duration | None = None
     ) -> int:
         """See `AsyncClient.snapshot`."""
-        sender = self._client.sender
+        sender = self._client._sender
         seconds, access = sender.seconds(timeout), sender.access
         if endpoint is not None:
             access = replace(access, endpoints=(access.address_of(endpoint),))
@@ -103,7 +103,7 @@ class Maintenance:
     snapshot = blocking(AsyncMaintenance.snapshot)
 
     def __repr__(self) -> str:
-        return f"<raftkv maintenance of {', '.join(self._client.sender.access.endpoints)}>"
+        return f"<raftkv maintenance of {', '.join(self._client._sender.access.endpoints)}>"
 
 
 def alarms() -> Operation[tuple[Alarm, ...]]:

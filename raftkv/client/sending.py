@@ -58,7 +58,7 @@ class SendingClient(Protocol):
     """
 
     @property
-    def sender(self) -> Sender: ...
+    def _sender(self) -> Sender: ...
 
 
 class Requester(Protocol):

@@ -76,7 +76,7 @@ class Txn(TxnBuilder):
     """A transaction. Create it with `Client.txn`."""
 
     def __init__(self, client: SendingClient) -> None:
-        super().__init__(client.sender.engine_provider.namespace)
+        super().__init__(client._sender.engine_provider.namespace)
         self._client = client
 
     commit = blocking(AsyncTxn.commit)
@@ -99,7 +99,6 @@ class Client(Closing):
 
     Attributes:
         op: creates the operations of transactions, for example `kv.op.put(...)`.
-        sender: internal object that sends the requests.
     """
 
     op: Operations = OPERATIONS
@@ -119,14 +118,14 @@ class Client(Closing):
         discover: bool = False,
     ) -> None:
         access = Access(tuple(endpoints), tls, login, channels, prefer_leader, namespace, discover=discover)
-        self.sender = BlockingSender(access, timeout, limits)
-        self.op = Operations(self.sender.engine_provider.namespace)
+        self._sender = BlockingSender(access, timeout, limits)
+        self.op = Operations(self._sender.engine_provider.namespace)
         self._closed = False
 
     @property
     def endpoints(self) -> tuple[str, ...]:
         """The given endpoints. With `discover=True`, those of the other members follow once the client has connected."""
-        return self.sender.access.all_endpoints
+        return self._sender.access.all_endpoints
 
     put = blocking(AsyncClient.put)
     get = blocking(AsyncClient.get)
@@ -159,7 +158,7 @@ class Client(Closing):
 
     @with_docstring_of(AsyncClient.transact)
     def transact(self, function: Callable[[Attempt], T], *, timeout: Duration | None = None) -> T:
-        result: T = finished(transact(self.sender, Attempt, function, timeout))
+        result: T = finished(transact(self._sender, Attempt, function, timeout))
         return result
 
     @overload
@@ -217,9 +216,9 @@ class Client(Closing):
         allow_stale: bool = False,
         timeout: Duration | None = None,
     ) -> Mirror:
-        seconds = self.sender.seconds(timeout)
+        seconds = self._sender.seconds(timeout)
         return self._kept(
-            mirror_in_thread(self.sender.runner, prefix, codec, seconds, on_change, on_error, allow_stale=allow_stale)
+            mirror_in_thread(self._sender.runner, prefix, codec, seconds, on_change, on_error, allow_stale=allow_stale)
         )
 
     @with_docstring_of(AsyncClient.follow)
@@ -232,7 +231,7 @@ class Client(Closing):
         timeout: Duration | None = None,
     ) -> Follow:
         return Follow(
-            self, followed(key, prefix), calls.checked_int("revision", revision), self.sender.seconds(timeout)
+            self, followed(key, prefix), calls.checked_int("revision", revision), self._sender.seconds(timeout)
         )
 
     @with_docstring_of(AsyncClient.watch)
@@ -249,8 +248,8 @@ class Client(Closing):
         timeout: Duration | None = None,
     ) -> Watch:
         request = watch_request(key, end, prefix=prefix, revision=revision, previous=previous, only=only)
-        cursor = WatchCursor(request, progress=progress, history=self.sender.access.cluster.history)
-        return self._kept(Watch(self.sender.runner, cursor, self.sender.seconds(timeout)))
+        cursor = WatchCursor(request, progress=progress, history=self._sender.access.cluster.history)
+        return self._kept(Watch(self._sender.runner, cursor, self._sender.seconds(timeout)))
 
     @with_docstring_of(AsyncClient.lease)
     def lease(
@@ -261,13 +260,13 @@ class Client(Closing):
         renew: bool = True,
         timeout: Duration | None = None,
     ) -> Lease:
-        seconds = self.sender.seconds(timeout)
-        return self._kept(Lease(self.sender.runner, ttl, timeout=seconds, on_lost=on_lost, renew=renew))
+        seconds = self._sender.seconds(timeout)
+        return self._kept(Lease(self._sender.runner, ttl, timeout=seconds, on_lost=on_lost, renew=renew))
 
     @with_docstring_of(AsyncClient.register)
     def register(self, key: Key, value: Value, *, ttl: Duration = 10, timeout: Duration | None = None) -> Registration:
-        runner = self.sender.runner
-        return self._kept(Registration(runner, Presence(runner, key, value, ttl, self.sender.seconds(timeout))))
+        runner = self._sender.runner
+        return self._kept(Registration(runner, Presence(runner, key, value, ttl, self._sender.seconds(timeout))))
 
     @with_docstring_of(AsyncClient.lock)
     def lock(
@@ -280,7 +279,7 @@ class Client(Closing):
         on_lost: Callable[[Lock], object] | None = None,
         shared: bool = False,
     ) -> Lock:
-        runner, limit = self.sender.runner, self.sender.timeout
+        runner, limit = self._sender.runner, self._sender.timeout
         queue = queue_of_lock(runner, name, shared, timeout=limit)
         return self._kept(
             Lock(runner, name, ttl, timeout=limit, wait=timeout, lease=lease, on_lost=on_lost, queue=queue)
@@ -290,7 +289,7 @@ class Client(Closing):
     def election(
         self, name: Key, *, ttl: Duration = 10, on_lost: Callable[[Election], object] | None = None
     ) -> Election:
-        return self._kept(Election(self.sender.runner, name, ttl, timeout=self.sender.timeout, on_lost=on_lost))
+        return self._kept(Election(self._sender.runner, name, ttl, timeout=self._sender.timeout, on_lost=on_lost))
 
     @with_docstring_of(AsyncClient.leading)
     def leading(
@@ -325,7 +324,7 @@ class Client(Closing):
 
     @with_docstring_of(AsyncClient.semaphore)
     def semaphore(self, name: Key, slots: int, *, ttl: Duration = 10, timeout: Duration | None = None) -> Semaphore:
-        runner, limit, number = self.sender.runner, self.sender.timeout, checked_slots(slots)
+        runner, limit, number = self._sender.runner, self._sender.timeout, checked_slots(slots)
 
         def make() -> Lock:
             queue = SlotQueue(runner, name, number, timeout=limit)
@@ -355,7 +354,7 @@ class Client(Closing):
 
     @with_docstring_of(AsyncClient.__getitem__)
     def __getitem__(self, key: Key) -> KeyReference:
-        return KeyReference(key, self.sender.engine_provider.namespace)
+        return KeyReference(key, self._sender.engine_provider.namespace)
 
     @property
     def maintenance(self) -> Maintenance:
@@ -365,24 +364,24 @@ class Client(Closing):
     @with_docstring_of(AsyncClient.close)
     def close(self) -> None:
         self._closed = True
-        self.sender.runner.close()
+        self._sender.runner.close()
 
     def __del__(self) -> None:
         if not self._closed:
             warnings.warn(f"unclosed {self!r}", ResourceWarning, source=self, stacklevel=2)
             self._closed = True
-            self.sender.runner.forget()
+            self._sender.runner.forget()
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Let `pickle` create a new client of the same cluster in another process."""
-        return _again, self.sender.arguments
+        return _again, self._sender.arguments
 
     def __repr__(self) -> str:
-        return f"<raftkv client of {self.sender.access}{' (closed)' if self._closed else ''}>"
+        return f"<raftkv client of {self._sender.access}{' (closed)' if self._closed else ''}>"
 
     def _kept(self, user: U) -> U:
         """Give `user` a reference to this client, so that the client stays open as long as `user` exists."""
-        user.client = self
+        user._client = self
         return user
 
 

@@ -46,7 +46,7 @@ class AttemptBase:
         self._writes: dict[bytes, TxnOperation] = {}
         self.revision = transaction.known_revision
 
-    async def find(self, key: Key) -> KeyValue | None:
+    async def _find(self, key: Key) -> KeyValue | None:
         """Read a key. If this attempt has already written the key, the result contains the new value."""
         data = to_bytes(key)
         if data in self._own:
@@ -62,22 +62,22 @@ class AttemptBase:
     def put(self, key: Key, value: Value, *, lease: SupportsIndex = 0, ttl: Duration | None = None) -> None:
         """Store a value when the transaction is committed. `lease` and `ttl` are as for `AsyncClient.put`."""
         operation = OPERATIONS.put(key, value, lease=lease, ttl=ttl)
-        request = operation.op.request_put
+        request = operation._op.request_put
         self._own[request.key] = KeyValue(request.key, request.value, 0, 0, 0, request.lease)
         self._write(request.key, operation)
 
     def delete(self, key: Key) -> None:
         """Delete a key when the transaction is committed."""
         operation = OPERATIONS.delete(key)
-        self._own[operation.op.request_delete_range.key] = None
-        self._write(operation.op.request_delete_range.key, operation)
+        self._own[operation._op.request_delete_range.key] = None
+        self._write(operation._op.request_delete_range.key, operation)
 
     def _write(self, key: bytes, operation: TxnOperation) -> None:
         """Add a write. It replaces an earlier write to the same key: a transaction can change a key only once."""
         self._writes.pop(key, None)
         self._writes[key] = operation
 
-    async def commit(self) -> bool:
+    async def _commit(self) -> bool:
         """Apply the writes. Returns False if a key that was read has changed."""
         if not self._writes:
             return True
@@ -96,11 +96,11 @@ class AsyncAttempt(AttemptBase):
 
     async def get(self, key: Key) -> KeyValue | None:
         """Read a key, including this attempt's own writes. Returns None if it does not exist."""
-        return await self.find(key)
+        return await self._find(key)
 
     async def require(self, key: Key) -> KeyValue:
         """Do the same as `get`, but raise KeyError if the key does not exist."""
-        found = await self.find(key)
+        found = await self._find(key)
         if found is None:
             raise KeyError(key)
         return found
@@ -131,7 +131,7 @@ class _Transaction:
         return timeout_until(self._end)
 
     async def send(self, builder: TxnBuilder) -> TxnResult:
-        return await self._sender.send(calls.txn(builder.request), self.left_s)
+        return await self._sender.send(calls.txn(builder._request), self.left_s)
 
     async def commit(self, builder: TxnBuilder) -> TxnResult:
         return await commit(self._sender, builder, self.left_s)
@@ -227,7 +227,7 @@ async def transact(
             current = attempt(transaction)
             try:
                 result = await settled(function(current))
-                if await current.commit():
+                if await current._commit():
                     return result
             except Compacted:
                 transaction.forget()
@@ -239,11 +239,11 @@ async def transact(
 
 async def commit(sender: Sender, builder: TxnBuilder, timeout: Duration | None) -> TxnResult:
     """Apply a transaction; see `AsyncTxn.commit`."""
-    if builder.expiring:
+    if builder._expiring:
         return await _commit_with_ttls(sender, builder, timeout)
-    if builder.counters:
+    if builder._counters:
         return await _commit_with_counters(sender, builder, timeout)
-    return await sender.send(calls.txn(builder.request), timeout)
+    return await sender.send(calls.txn(builder._request), timeout)
 
 
 def counter_minimum_error(subject: object) -> FailedPrecondition:
@@ -257,16 +257,16 @@ async def _commit_with_ttls(sender: Sender, builder: TxnBuilder, timeout: Durati
     """
     end = time.monotonic() + sender.seconds(timeout)
     leased = TxnBuilder()
-    leased.request.CopyFrom(builder.request)
-    leased.counters = builder.counters
+    leased._request.CopyFrom(builder._request)
+    leased._counters = builder._counters
     is_repeated = False
     while True:
-        for put in builder.expiring:
-            put.find_in(leased.request).lease = await sender.shared_lease(put.ttl, end)
+        for put in builder._expiring:
+            put.find_in(leased._request).lease = await sender.shared_lease(put.ttl, end)
         try:
             return await commit(sender, leased, timeout_until(end))
         except NotFound as error:
-            is_of_caller = is_repeated and _has_lease(builder.request)
+            is_of_caller = is_repeated and _has_lease(builder._request)
             if is_of_caller or not sender.expiry.may_repeat(error, end):
                 raise
         is_repeated = True
@@ -278,9 +278,9 @@ async def _commit_with_counters(sender: Sender, builder: TxnBuilder, timeout: Du
 
     If a counter would fall below its `least` value, the transaction fails as if a condition did not hold.
     """
-    wanted, changes = builder.request, builder.counters
+    wanted, changes = builder._request, builder._counters
     keys = [change.key for change in changes.values()]
-    reads = [OPERATIONS.get(key).op for key in keys]
+    reads = [OPERATIONS.get(key)._op for key in keys]
     transaction = _Transaction(sender, sender.seconds(timeout))
     try:
         await transaction.give_way(keys[0])
@@ -293,19 +293,19 @@ async def _commit_with_counters(sender: Sender, builder: TxnBuilder, timeout: Du
                 change.least is None or numbers[position] >= change.least for position, change in changes.items()
             )
             attempt = TxnBuilder().when(*(unchanged(key, item) for key, item in known.items()))
-            attempt.request.usesReserve = wanted.usesReserve  # Whether a full store still accepts it.
+            attempt._request.usesReserve = wanted.usesReserve  # Whether a full store still accepts it.
             if is_allowed:
-                attempt.request.compare.extend(wanted.compare)
-                attempt.request.success.extend(wanted.success)
+                attempt._request.compare.extend(wanted.compare)
+                attempt._request.success.extend(wanted.success)
                 for position, change in changes.items():
-                    attempt.request.success[position].request_put.CopyFrom(
+                    attempt._request.success[position].request_put.CopyFrom(
                         put_of(change.key, known[change.key], numbers[position])
                     )
                 failed = rpc_pb2.TxnRequest(compare=wanted.compare, success=reads, failure=wanted.failure)
-                attempt.request.failure.add().request_txn.CopyFrom(failed)
+                attempt._request.failure.add().request_txn.CopyFrom(failed)
             else:
-                attempt.request.success.extend(wanted.failure)
-                attempt.request.failure.extend(reads)
+                attempt._request.success.extend(wanted.failure)
+                attempt._request.failure.extend(reads)
             done = await transaction.send(attempt)
             if done.succeeded:
                 transaction.succeeded(keys)

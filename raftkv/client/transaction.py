@@ -2,7 +2,7 @@
 
 kv.txn().when(kv["mode"].value == b"blue").then(kv.op.put("mode", "green")).otherwise(kv.op.get("mode")).commit()
 
-Keys are relative to a namespace, so each part has the `namespace` of the client that created it: its prefix, which is
+Keys are relative to a namespace, so each part has the namespace of the client that created it: its prefix, which is
 empty for the whole store. A part that no client has created has None, and fits every transaction.
 """
 
@@ -39,12 +39,14 @@ class Condition:
     the condition when it applies the transaction.
     """
 
-    compare: rpc_pb2.Compare
-    others: tuple[rpc_pb2.Compare, ...] = ()  # They must hold, too.
-    namespace: bytes | None = None
+    _compare: rpc_pb2.Compare
+    _others: tuple[rpc_pb2.Compare, ...] = ()  # They must hold, too.
+    _namespace: bytes | None = None
 
     def __repr__(self) -> str:
-        compares = (text_format.MessageToString(compare, as_one_line=True) for compare in (self.compare, *self.others))
+        compares = (
+            text_format.MessageToString(compare, as_one_line=True) for compare in (self._compare, *self._others)
+        )
         return f"<raftkv condition: {' and '.join(compares)}>"
 
     def __bool__(self) -> bool:
@@ -181,10 +183,10 @@ class ExpiringPut:
 class TxnOperation:
     """One operation in a transaction. Create it with `kv.op`."""
 
-    op: rpc_pb2.RequestOp  # For an increment, it is filled in only after the counter was read.
-    counter: CounterChange | None = None
-    namespace: bytes | None = None
-    expiring: tuple[ExpiringPut, ...] = ()
+    _op: rpc_pb2.RequestOp  # For an increment, it is filled in only after the counter was read.
+    _counter: CounterChange | None = None
+    _namespace: bytes | None = None
+    _expiring: tuple[ExpiringPut, ...] = ()
 
 
 class Operations:
@@ -256,11 +258,11 @@ class Operations:
         """Nest a transaction in another one. Its conditions compare the state before the outer transaction, while its
         reads see the earlier writes. The result of this operation is a `TxnResult`.
         """
-        if transaction.counters:
+        if transaction._counters:
             raise ConfigError("a nested transaction cannot contain kv.op.increment; put it in the outer one")
         with _copying_nested():
-            nested = rpc_pb2.RequestOp(request_txn=transaction.request)
-        return TxnOperation(nested, None, transaction.namespace, tuple(transaction.expiring))
+            nested = rpc_pb2.RequestOp(request_txn=transaction._request)
+        return TxnOperation(nested, None, transaction._namespace, tuple(transaction._expiring))
 
 
 OPERATIONS = Operations()
@@ -273,14 +275,14 @@ class TxnBuilder:
     """
 
     def __init__(self, namespace: bytes | None = None) -> None:
-        self.namespace = namespace
-        self.request = rpc_pb2.TxnRequest()
-        self.counters: dict[int, CounterChange] = {}
+        self._namespace = namespace
+        self._request = rpc_pb2.TxnRequest()
+        self._counters: dict[int, CounterChange] = {}
         """The counters that this transaction increments, by their index among the operations of `then`."""
-        self.expiring: list[ExpiringPut] = []
+        self._expiring: list[ExpiringPut] = []
 
     def __repr__(self) -> str:
-        request = self.request
+        request = self._request
         sizes = f"{len(request.compare)} conditions, {len(request.success)} operations, else {len(request.failure)}"
         return f"<raftkv transaction: {sizes}; commit() executes it>"
 
@@ -289,49 +291,49 @@ class TxnBuilder:
         for condition in conditions:
             if not isinstance(condition, Condition):
                 raise ConfigError(f"when() takes conditions like kv['key'].version == 0, not {condition!r}")
-            self.namespace = _common_namespace(self.namespace, (condition,))
-            self.request.compare.extend((condition.compare, *condition.others))
+            self._namespace = _common_namespace(self._namespace, (condition,))
+            self._request.compare.extend((condition._compare, *condition._others))
         return self
 
     def then(self, *operations: TxnOperation) -> Self:
         """Add operations to apply if all conditions hold."""
         requests = encoded(operations, may_count=True)
-        self.namespace = _common_namespace(self.namespace, operations)
-        for position, operation in enumerate(operations, len(self.request.success)):
-            if operation.counter is not None:
-                self.counters[position] = operation.counter
-            if operation.expiring:
-                self.expiring += _placed(operation, "success", position)
+        self._namespace = _common_namespace(self._namespace, operations)
+        for position, operation in enumerate(operations, len(self._request.success)):
+            if operation._counter is not None:
+                self._counters[position] = operation._counter
+            if operation._expiring:
+                self._expiring += _placed(operation, "success", position)
         with _copying_nested():
-            self.request.success.extend(requests)
+            self._request.success.extend(requests)
         return self
 
     def otherwise(self, *operations: TxnOperation) -> Self:
         """Add operations to apply if a condition does not hold."""
         requests = encoded(operations)
-        self.namespace = _common_namespace(self.namespace, operations)
-        for position, operation in enumerate(operations, len(self.request.failure)):
-            if operation.expiring:
-                self.expiring += _placed(operation, "failure", position)
+        self._namespace = _common_namespace(self._namespace, operations)
+        for position, operation in enumerate(operations, len(self._request.failure)):
+            if operation._expiring:
+                self._expiring += _placed(operation, "failure", position)
         with _copying_nested():
-            self.request.failure.extend(requests)
+            self._request.failure.extend(requests)
         return self
 
 
 def _placed(operation: TxnOperation, branch: str, position: int) -> list[ExpiringPut]:
     """Return the puts with a TTL of an operation, with their paths from the transaction that it is added to."""
-    return [ExpiringPut(put.ttl, ((branch, position), *put.path)) for put in operation.expiring]
+    return [ExpiringPut(put.ttl, ((branch, position), *put.path)) for put in operation._expiring]
 
 
 def _common_namespace(namespace: bytes | None, parts: Iterable[Condition | TxnOperation]) -> bytes | None:
     """Return the namespace of a transaction with these parts, or raise ConfigError if one would act on other keys."""
     for part in parts:
         if namespace is None:
-            namespace = part.namespace
-        elif part.namespace is not None and part.namespace != namespace:
+            namespace = part._namespace
+        elif part._namespace is not None and part._namespace != namespace:
             kind = "a condition or fence" if isinstance(part, Condition) else "an operation"
             raise ConfigError(
-                f"{kind} of {_client_text(part.namespace)} cannot be used by {_client_text(namespace)}; "
+                f"{kind} of {_client_text(part._namespace)} cannot be used by {_client_text(namespace)}; "
                 "create all parts of a transaction with clients of one namespace"
             )
     return namespace
@@ -360,6 +362,6 @@ def encoded(operations: tuple[TxnOperation, ...], *, may_count: bool = False) ->
     for operation in operations:
         if not isinstance(operation, TxnOperation):
             raise ConfigError(f"a transaction takes operations like kv.op.put('key', 'value'), not {operation!r}")
-        if operation.counter is not None and not may_count:
+        if operation._counter is not None and not may_count:
             raise ConfigError("kv.op.increment is not possible here; use it in then() of a transaction")
-    return [operation.op for operation in operations]
+    return [operation._op for operation in operations]

@@ -1,7 +1,8 @@
 """The methods that `instrument` wraps, and the names of their spans.
 
 Most are public. A private one is listed where all ways of making a call pass through it, such as `acquire` and `with`.
-The client also uses leases and locks for itself, and the asyncio classes inside the blocking ones. Those get no name.
+For asyncio, leases, locks and elections are traced at the internal objects that they wrap. The client also uses such
+objects for itself, and inside the blocking classes. Those get no name.
 
 A *contender* holds or waits for a lock, a semaphore or an election. A *schedule* runs a periodic job. The `Engine`
 sends requests from the event loop, and the `DirectLine` sends a single blocking call on the caller's thread.
@@ -19,10 +20,10 @@ from raftkv.client.administration import AsyncAdministration
 from raftkv.client.asynchronous import AsyncClient, AsyncRange, AsyncTxn
 from raftkv.client.coordination.contender import AsyncContender
 from raftkv.client.coordination.contender_sync import Contender
-from raftkv.client.coordination.electing import AsyncElection, Election
-from raftkv.client.coordination.leasing import AsyncLease
+from raftkv.client.coordination.electing import Candidate, Election
+from raftkv.client.coordination.leasing import LeaseKeeper
 from raftkv.client.coordination.leasing_sync import Lease
-from raftkv.client.coordination.locking import AsyncLock, Lock
+from raftkv.client.coordination.locking import Lock, LockContender
 from raftkv.client.coordination.registering import AsyncRegistration, Registration
 from raftkv.client.maintenance import AsyncMaintenance, Maintenance
 from raftkv.client.operation import Operation
@@ -95,7 +96,7 @@ def _of_coordination() -> Iterator[tuple[object, str, Traced]]:
     yield Client, "lease", Traced("lease.grant")
     for lease, method, name in (
         *((Lease, "revoke", "revoke"), (Lease, "__exit__", "revoke"), (Lease, "keys", "keys")),
-        *((AsyncLease, "_start", "grant"), (AsyncLease, "revoke", "revoke"), (AsyncLease, "keys", "keys")),
+        *((LeaseKeeper, "_start", "grant"), (LeaseKeeper, "revoke", "revoke"), (LeaseKeeper, "keys", "keys")),
     ):
         yield lease, method, Traced(partial(_name_for_lease, f"lease.{name}"))
 
@@ -103,11 +104,11 @@ def _of_coordination() -> Iterator[tuple[object, str, Traced]]:
         return Traced(partial(_name_for_member, name), lambda member, *_: member.name, is_wait, calls_itself=True)
 
     yield Lock, "_acquire", of_member("acquire", is_wait=True)
-    yield AsyncLock, "acquire", of_member("acquire", is_wait=True)
-    yield from ((lock, "release", of_member("release")) for lock in (Lock, AsyncLock))
+    yield LockContender, "acquire", of_member("acquire", is_wait=True)
+    yield from ((lock, "release", of_member("release")) for lock in (Lock, LockContender))
     yield from ((member, "_end_block", of_member("release")) for member in (Lock, Contender))
     yield AsyncContender, "__aexit__", of_member("release")
-    for election in Election, AsyncElection:
+    for election in Election, Candidate:
         yield election, "campaign", of_member("campaign", is_wait=True)
         yield from ((election, name, of_member(name)) for name in ("proclaim", "resign", "leader"))
 
@@ -139,7 +140,7 @@ def _first_argument(_: object, args: tuple[Any, ...], kwargs: Mapping[str, Any])
     return args[0] if args else kwargs.get("key") or kwargs.get("prefix") or kwargs.get("start")
 
 
-def _name_for_lease(name: str, lease: Lease | AsyncLease) -> str | None:
+def _name_for_lease(name: str, lease: Lease | LeaseKeeper) -> str | None:
     inner = lease._inner if isinstance(lease, Lease) else lease
     # A lease that is revoked when the client closes is one that the client has created for itself.
     return None if inner._revoke_on_close or _is_inner(lease) else name
@@ -151,14 +152,14 @@ def _name_for_member(name: str, member: Contender[Any] | AsyncContender) -> str 
     is_of_a_schedule = inner._borrowed_lease is not None and inner._borrowed_lease._revoke_on_close
     if is_of_a_schedule or _is_inner(member):
         return None
-    if isinstance(inner, AsyncElection):
+    if isinstance(inner, Candidate):
         return f"election.{'resign' if name == 'release' else name}"
     return f"{'semaphore' if isinstance(inner._queue, SlotQueue) else 'lock'}.{name}"
 
 
 def _is_inner(subject: object) -> bool:
     """Whether this is the asyncio object inside a blocking one, which has the span. It then runs on a `Runner`."""
-    return isinstance(subject, AsyncLease | AsyncContender) and isinstance(subject._engine_provider, Runner)
+    return isinstance(subject, LeaseKeeper | AsyncContender) and isinstance(subject._engine_provider, Runner)
 
 
 def _noting_batch(start: Function) -> Function:

@@ -157,7 +157,7 @@ def running_schedule(function: Function, telemetry: Telemetry) -> Function:
     def block(schedule: PeriodicJob, state: RunState, *_: object) -> Iterator[None]:
         attributes: Attributes = {
             "raftkv.schedule.name": schedule.name,
-            "raftkv.run.id": schedule.id_of(state),
+            "raftkv.run.id": schedule._id_of(state),
             "raftkv.attempt": state.attempt,
         }
         span = start_span(telemetry.tracer, f"run {schedule.name}", context=Context(), attributes=attributes)

@@ -50,7 +50,7 @@ def cache_of(kv: raftkv.Client, **options: Any) -> RaftkvCache:
 
 
 def revoke(kv: raftkv.Client, lease: int) -> None:
-    finished(kv.sender.send(lease_calls.revoke(lease), None))
+    finished(kv._sender.send(lease_calls.revoke(lease), None))
 
 
 def is_accepted(write: Callable[[], object]) -> bool:
@@ -108,7 +108,7 @@ def test_a_late_eviction_spares_keys_that_were_written_again(kv: raftkv.Client) 
     kv.put("b", "new")
 
     txn = kv.txn()
-    txn.request.CopyFrom(deletion_of(victims))
+    txn._request.CopyFrom(deletion_of(victims))
     txn.commit()
 
     assert [kv.exists(victim.key) for victim in victims] == [False, True]
@@ -245,7 +245,7 @@ def test_a_store_that_must_keep_its_history_fills_up_and_has_a_limited_reserve(f
         cache.set_many({"a": "old", "b": "old", "c": "kept", "e": PAGE})
         fill(lambda: kv.put("own", PAGE))
         of_worker = kv.txn().then(kv.op.put("own", PAGE))
-        of_worker.request.usesReserve = True
+        of_worker._request.usesReserve = True
 
         cache.set("a", PAGE)
         assert (cache.set_many({"b": PAGE}), cache.add("d", PAGE), cache.touch("e")) == (["b"], False, False)

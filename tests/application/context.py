@@ -147,4 +147,4 @@ def unary(path: str) -> Kind:
 async def call(kv: AsyncClient, path: str, **fields: Any) -> Any:
     """Call a method of etcd's API. It is not repeated after a lost response, so even a planned restart can fail it."""
     request = method_at(path).request_type(**fields).SerializeToString()
-    return await kv.sender.send(Operation(unary(path), request, lambda response: response), None)
+    return await kv._sender.send(Operation(unary(path), request, lambda response: response), None)

@@ -67,10 +67,10 @@ def locks(run: Context, kv: AsyncClient) -> list[Step]:
 
     async def release_by_force() -> None:
         await run.pause(8.0)
-        for name in await lock_listing.find_locks(run.root.sender, run.stored("lock")):
-            found = await lock_listing.read_lock(run.root.sender, name)
+        for name in await lock_listing.find_locks(run.root._sender, run.stored("lock")):
+            found = await lock_listing.read_lock(run.root._sender, name)
             if found and not run.setting.is_calm and not run.is_over.is_set():
-                await lock_listing.release(run.root.sender, name, found.holders[0])
+                await lock_listing.release(run.root._sender, name, found.holders[0])
 
     run.checks.append(lambda: _check_fences(run, "lock"))
     steps = [take_turn, try_briefly, share, release_by_force]

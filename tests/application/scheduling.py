@@ -113,7 +113,7 @@ def jobs(run: Context, kv: AsyncClient) -> list[Step]:
 
     async def retry_failed() -> None:
         await run.pause(6.0)
-        await queue_survey.summary_of(kv.sender, name.encode())
+        await queue_survey.summary_of(kv._sender, name.encode())
         withdrawn = await queue.put(run.unique(), id=run.unique(), delay="1h")
         require(await queue.delete(withdrawn), JOB_RULE, f"the delayed job {withdrawn} is missing")
         listed = [job.id async for job in queue.jobs(rng.choice(("waiting", "running", "delayed", "failed")))]
@@ -142,7 +142,7 @@ def schedule(run: Context, kv: AsyncClient) -> list[Step]:
         async with kv.every(1, report, name=run.key("report"), missed=missed, ttl=run.setting.ttl_s):
             await has_run.wait()
             await run.pause(4.0)
-        await registry.stored_schedule(kv.sender, run.key("report").encode())
+        await registry.stored_schedule(kv._sender, run.key("report").encode())
 
     def check_periods() -> None:
         counts = Counter(event.value for event in run.history.events(run.stored("period")))

@@ -34,7 +34,7 @@ async def _depose(run: Context, kv: AsyncClient, name: str) -> None:
         elif item.lease:
             with suppress(NotFound):
                 await perform_with_retries(
-                    kv.sender.engine_provider, partial(lease_calls.revoke, item.lease), run.setting.timeout_s
+                    kv._sender.engine_provider, partial(lease_calls.revoke, item.lease), run.setting.timeout_s
                 )
 
 
@@ -113,7 +113,7 @@ def workers(run: Context, kv: AsyncClient) -> list[Step]:
             if rng.random() < 0.5:
                 await running.pop().done()
             before = await _keys(kv, name)
-            await kv.sender.send(calls.txn(promotion), None)
+            await kv._sender.send(calls.txn(promotion), None)
             _compare(before, await _keys(kv, name), running)
             await together(job.done() for job in running)
 

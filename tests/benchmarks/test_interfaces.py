@@ -5,7 +5,6 @@ A *row* is one of these measurements. It is *marked* if its cost needs attention
 
 import inspect
 import re
-from importlib import import_module
 
 import click
 import pytest
@@ -18,7 +17,6 @@ from benchmarks.interfaces.rig import ROWS
 from benchmarks.interfaces.trial import INTERFACES, Cost, Neighbour, Row
 from raftkv.cli.main import SECTIONS, cli
 from raftkv.server.gateway.routes import routes
-from tests.docs.page import ROOT
 
 WITHOUT_ROW = {
     "connect",  # Every trial calls it, and the row of this name times it.
@@ -31,7 +29,7 @@ def covered(interface):
     return {name for row in ROWS if row.interface == interface for name in row.covers}
 
 
-def public_calls(module, hidden_members):
+def public_calls(module):
     """Yield the functions of a module, and the methods of its classes under the names of their blocking twins."""
     for name in module.__all__:
         found = getattr(module, name)
@@ -41,14 +39,12 @@ def public_calls(module, hidden_members):
             twin = "LeaseLostEvent" if name == "AsyncLost" else name.removeprefix("Async")
             methods = {method for method, _ in inspect.getmembers(found, inspect.isfunction) if method[0] != "_"}
             if (module is raftkv.aio) or not name.startswith("Async"):
-                yield from (f"{twin}.{method}" for method in methods - hidden_members(found))
+                yield from (f"{twin}.{method}" for method in methods)
 
 
 @pytest.mark.parametrize(("interface", "module"), [("blocking", raftkv), ("asyncio", raftkv.aio)])
-def test_every_public_call_has_a_row(interface, module, monkeypatch):
-    monkeypatch.syspath_prepend(ROOT / "docs/site")
-
-    calls = set(public_calls(module, import_module("public_api").hidden_members))
+def test_every_public_call_has_a_row(interface, module):
+    calls = set(public_calls(module))
 
     assert {"Client.put", "Job.done"} <= calls
     assert calls - WITHOUT_ROW - covered(interface) == set(), "add a row to benchmarks/interfaces/python_*.py"

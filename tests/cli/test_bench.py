@@ -194,12 +194,12 @@ async def test_a_client_of_a_run_does_not_search_for_a_nearer_member(kv):
     with listeners(1) as (listener,), relaying({listener: int(near.rpartition(":")[2])}, 0.03):
         far = f"127.0.0.1:{listener.getsockname()[1]}"
         async with Target((far, near), WAIT_S).client(0, patient) as client:
-            await client.sender.engine().connect_to_first()
+            await client._sender.engine().connect_to_first()
 
             for _ in range(170):  # A search would have moved it after about 4 s.
                 await client.get("a")
 
-            assert client.sender.engine().address == far
+            assert client._sender.engine().address == far
 
 
 async def test_a_hung_endpoint_is_waited_for_only_once(kv, monkeypatch):

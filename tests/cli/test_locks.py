@@ -161,7 +161,7 @@ def test_each_member_of_a_semaphore_holds_or_waits_by_its_own_slots(
             kv.put(f"{name}/{lease.id:x}", sign(0, own), lease=lease)
 
         found = listed(call, name)
-        cut = finished(read_lock(kv.sender, name.encode(), members_max=1))
+        cut = finished(read_lock(kv._sender, name.encode(), members_max=1))
 
     assert [one["lease"] for one in found["holders"]] == [f"{leases[place].id:x}" for place in held]
     assert cut is not None
@@ -171,10 +171,10 @@ def test_each_member_of_a_semaphore_holds_or_waits_by_its_own_slots(
 def test_a_late_release_does_not_take_the_lock_from_a_later_holder(kv: Client, name: str) -> None:
     with kv.lease(600) as lease:
         with kv.lock(name, lease=lease):
-            seen = finished(read_lock(kv.sender, name.encode()))
+            seen = finished(read_lock(kv._sender, name.encode()))
         with kv.lock(name, lease=lease):
             assert seen is not None
-            assert not finished(release(kv.sender, name.encode(), seen.holders[0]))
+            assert not finished(release(kv._sender, name.encode(), seen.holders[0]))
 
 
 @pytest.mark.parametrize("value", [b'{"process":"a"}', b'{"process":"a","since":1e99}', b'{"process":"\xff'])
@@ -212,7 +212,7 @@ def test_a_lock_is_read_again_only_at_the_border_of_a_page_or_with_a_large_value
                 enter_unsigned(kv, f"{name}/{part}", lease, value)
         kv.put(f"{name}/b/abc", "data")
 
-        found = finished(find_locks(kv.sender, name.encode()))
+        found = finished(find_locks(kv._sender, name.encode()))
         together = [json.loads(line) for line in call("list", name, "-w", "json").out.splitlines()]
 
         assert [items is not None for items in found.values()] == [False, True, True, False, False]

@@ -375,7 +375,7 @@ class Unreliable:
     """A destination that is short of memory once, or applies the first two transactions in the wrong order."""
 
     def __init__(self, kv: AsyncClient, fault: str) -> None:
-        self.sender = self
+        self._sender = self
         self._kv = kv
         self._fault = fault
         self._second_is_done = asyncio.Event()
@@ -391,7 +391,7 @@ class Unreliable:
             raise ResourceExhausted(TOO_MANY_REQUESTS)
         if is_first:
             await self._second_is_done.wait()
-        result = await self._kv.sender.send(operation, timeout)
+        result = await self._kv._sender.send(operation, timeout)
         self._second_is_done.set()
         return result
 

@@ -71,7 +71,7 @@ def migrate(raftkv: Command, source: Any, node: ServerProcess) -> Any:
 
 def grant(kv: Client, lease: int, ttl: int = 600) -> int:
     """Grant a lease that nobody renews."""
-    kv.sender.runner.perform(lease_calls.grant(lease, ttl), LONG_TIMEOUT_S)
+    kv._sender.runner.perform(lease_calls.grant(lease, ttl), LONG_TIMEOUT_S)
     return lease
 
 
@@ -134,7 +134,7 @@ def test_a_resumed_copy_corrects_the_order_of_equal_keys(migrate: Any, here: Cli
 def test_a_resumed_copy_puts_an_expired_holder_first_again(migrate: Any, here: Client, there: Client) -> None:
     mix(here, 9, 7, 8)
     migrate()
-    there.sender.runner.perform(lease_calls.revoke(9), LONG_TIMEOUT_S)
+    there._sender.runner.perform(lease_calls.revoke(9), LONG_TIMEOUT_S)
 
     migrate("--replace")
 
@@ -316,7 +316,7 @@ def test_a_lease_that_the_destination_loses_comes_back(
         with migrating(source, node) as command:
             command.until_it_follows()
 
-            there.sender.runner.perform(lease_calls.revoke(int(holder)), LONG_TIMEOUT_S)
+            there._sender.runner.perform(lease_calls.revoke(int(holder)), LONG_TIMEOUT_S)
 
             wait_for(lambda: order(there) == order(here))
 
@@ -415,6 +415,6 @@ def test_a_mirror_copies_a_lease_again_that_the_destination_has_lost(
         here.put("session", "v", lease=lease)
         wait_for(lambda: there.exists("session"))
 
-        there.sender.runner.perform(lease_calls.revoke(int(lease)), LONG_TIMEOUT_S)
+        there._sender.runner.perform(lease_calls.revoke(int(lease)), LONG_TIMEOUT_S)
 
         wait_for(lambda: order(there) == order(here))

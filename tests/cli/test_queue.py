@@ -113,11 +113,11 @@ def test_the_search_describes_a_queue_like_its_own_reads_unless_it_has_claims_or
             own.queue("mixed").put("", delay=delay)
         wait_for(lambda: own.queue("mixed").counts()["waiting"] == 2)
 
-        found = finished(find_queues(own.sender))
+        found = finished(find_queues(own._sender))
 
         assert {name for name, summary in found.items() if summary is None} == {b"a", b"claimed", b"z"}
         for name in b"mixed", b"mixed/jobs":
-            read = finished(summary_of(own.sender, name))
+            read = finished(summary_of(own._sender, name))
             assert found[name].counts == read.counts
             assert found[name].oldest_waiting_s == pytest.approx(read.oldest_waiting_s, abs=WAIT_S)
     kv.delete(prefix=namespace)
@@ -207,11 +207,11 @@ def test_deleting_a_state_takes_few_transactions_and_leaves_no_key(call, kv, sta
 
 
 def test_a_job_that_is_claimed_after_the_listing_is_not_deleted_as_waiting(kv, monkeypatch):
-    name, begin = uuid.uuid4().hex, kv.sender.begin
+    name, begin = uuid.uuid4().hex, kv._sender.begin
     ids = [kv.queue(name).put("mail") for _ in range(3)]
     with connect(kv.endpoints[0]) as worker:
         taken = []
-        monkeypatch.setattr(kv.sender, "begin", lambda *sent: taken.append(worker.queue(name).get()) or begin(*sent))
+        monkeypatch.setattr(kv._sender, "begin", lambda *sent: taken.append(worker.queue(name).get()) or begin(*sent))
 
         assert list(delete_all(kv, name, "waiting")) == [(ids, False)]
         taken[0].done()

@@ -11,7 +11,7 @@ import grpc
 import grpc.aio
 import pytest
 
-from raftkv.client.coordination.leasing import AsyncLease
+from raftkv.client.coordination.leasing import LeaseKeeper
 from raftkv.client.coordination.loop_tasks import AsyncEngineProvider
 from raftkv.client.operation import Operation
 from raftkv.errors import UNKNOWN_LOGIN, RequestError
@@ -357,9 +357,9 @@ class FakeQueue:
         self._revision = 1
         self._tasks: list[asyncio.Task[None]] = []
 
-    async def lease(self) -> AsyncLease:
+    async def lease(self) -> LeaseKeeper:
         """A lease for locks."""
-        lease = AsyncLease(self.engine_provider, 1000, timeout=1)
+        lease = LeaseKeeper(self.engine_provider, 1000, timeout=1)
         await lease.start()
         return lease
 

@@ -35,7 +35,7 @@ async def test_an_asynchronous_on_lost_runs_for_a_lock_an_election_and_a_lease(c
     lease = await client.lease(2, on_lost=lambda lease: lost.put(lease))
 
     kv.delete(prefix=f"{name}/")
-    await client.sender.send(lease_calls.revoke(lease.id), None)
+    await client._sender.send(lease_calls.revoke(lease.id), None)
 
     assert {await asyncio.wait_for(lost.get(), WAIT_S) for _ in range(3)} == {lock, election, lease}
 

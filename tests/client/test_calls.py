@@ -89,5 +89,5 @@ def test_only_transactions_without_writes_count_as_reads() -> None:
     """In a batch, every transaction would become a log entry."""
     read = TxnBuilder().when(KeyReference("a").exists).then(OPERATIONS.get("a")).otherwise(OPERATIONS.range())
 
-    assert calls.txn(read.request).is_repeatable
-    assert not calls.txn(read.then(OPERATIONS.put("b", "1")).request).is_repeatable
+    assert calls.txn(read._request).is_repeatable
+    assert not calls.txn(read.then(OPERATIONS.put("b", "1"))._request).is_repeatable

@@ -28,7 +28,7 @@ def kv(node: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[raftkv.Client]:
     monkeypatch.setattr(direct_line, "CALLS_BEFORE", 0)
     monkeypatch.setattr(direct_line, "CALLS_AFTER_FAILURE", 0)
     with raftkv.connect(node, timeout=WAIT_S) as kv:
-        wait_for(lambda: kv.put("warm", "") and kv.sender.has_compound_commands(), "a batch was answered")
+        wait_for(lambda: kv.put("warm", "") and kv._sender.has_compound_commands(), "a batch was answered")
         yield kv
 
 

@@ -138,7 +138,7 @@ async def test_an_unanswered_direct_write_has_an_unknown_outcome(store: FakeStor
 
 
 async def test_a_slow_response_counts_although_the_call_was_repeated(store: FakeStore, client: raftkv.Client) -> None:
-    client.sender.runner.current_engine().idle_connection.silence.stall_s = 0.05
+    client._sender.runner.current_engine().idle_connection.silence.stall_s = 0.05
     (first := store.may_proceed).clear()
     putting = asyncio.create_task(asyncio.to_thread(client.put, "k", "v"))
     await eventually(lambda: bool(store.batches))
@@ -176,7 +176,7 @@ async def test_a_line_closes_with_the_engines_connection(store: FakeStore, monke
     with raftkv.connect(store.address, timeout=WAIT_S) as kv:
         await asyncio.to_thread(warm, kv)
 
-        await asyncio.to_thread(kv.sender.runner.run, lambda engine: engine.idle_connection.close())
+        await asyncio.to_thread(kv._sender.runner.run, lambda engine: engine.idle_connection.close())
 
         await eventually(lambda: not store.open_streams)
 
@@ -211,7 +211,7 @@ def test_an_interrupt_at_any_point_of_a_direct_call_leaves_the_client_correct(
         for at in itertools.count():
             warm(kv)
             operation = raftkv.client.calls.put("interrupted", at)
-            if not is_interrupted(partial(kv.sender.runner.perform, operation, WAIT_S), at, kind, within):
+            if not is_interrupted(partial(kv._sender.runner.perform, operation, WAIT_S), at, kind, within):
                 break
             assert kv.put("next", at).revision == kv.require("next").mod_revision
     assert at > 10
@@ -258,7 +258,7 @@ def test_direct_calls_work_with_tls_and_log_in_again(tmp_path: Path, monkeypatch
 
             root.add_role("r", (b"w", b"x", READ_WRITE))
             root.add_user("u", "r")
-            numbers, login = itertools.count(1), kv.sender.access.login
+            numbers, login = itertools.count(1), kv._sender.access.login
             kv.put("wide", bytes(300_000))
             for end_login in (root.enable_auth, change_password, stay_idle):
                 warm(kv)

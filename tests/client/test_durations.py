@@ -81,7 +81,6 @@ def test_every_duration_of_the_public_api_is_annotated_as_one():
         if name in DURATIONS
     }
 
-    del annotations["AsyncLease.confirm(ttl)"]  # Internal: it takes the server's answer.
     assert len(annotations) > 100
     assert [where for where, text in annotations.items() if not text.startswith(("Duration", "Period"))] == []
 

@@ -103,7 +103,7 @@ async def test_operations_of_several_threads_share_batches(store: FakeStore, mon
 
     def submit_and_tell(engine: Engine, operation: Operation[Any]) -> None:
         submit(engine, operation)
-        if engine is kv.sender.runner.current_engine():  # Clients of other tests might still renew their leases.
+        if engine is kv._sender.runner.current_engine():  # Clients of other tests might still renew their leases.
             submitted.append(operation)
 
     def callers(kv: raftkv.Client) -> None:

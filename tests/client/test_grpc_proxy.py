@@ -64,6 +64,6 @@ async def test_renewals_stay_unary_calls_unless_a_proxy_has_cut_one(request, mon
         kv.lease(600) as lease,
     ):
         for _ in range(3):
-            await kv.sender.send(lease_calls.keep_alive(lease.id), None)
+            await kv._sender.send(lease_calls.keep_alive(lease.id), None)
 
     assert asked.count(paths.LEASE_KEEP_ALIVE) == unary_count

@@ -159,4 +159,4 @@ async def test_a_renewal_counts_although_its_response_arrives_after_the_next_att
         async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S) as kv, kv.lease(600) as lease:
             network.round_trip_s, slow_since = 0.3, time.monotonic()
 
-            await eventually(lambda: time.monotonic() + lease.validity.remaining() > slow_since + 600.1)
+            await eventually(lambda: time.monotonic() + lease.remaining() > slow_since + 600.1)

@@ -128,7 +128,7 @@ def test_a_search_without_a_result_does_not_delay_the_search_after_a_failover(en
 @pytest.mark.parametrize("prefers", [False, True])
 def test_a_pickled_client_keeps_its_preference(prefers):
     with raftkv.connect("127.0.0.1:1", prefer_leader=prefers) as kv, pickle.loads(pickle.dumps(kv)) as copy:
-        assert copy.sender.access.prefer_leader is prefers
+        assert copy._sender.access.prefer_leader is prefers
 
 
 def test_the_preference_must_be_a_boolean():

@@ -101,7 +101,7 @@ async def test_a_lease_granted_after_its_caller_gave_up_is_revoked() -> None:
     leases = ForgetfulLeases(loses=0)
     leases.may_proceed.clear()
     async with leases.listening() as address, raftkv.aio.connect(address) as kv:
-        granting = asyncio.ensure_future(kv.lease(60).start())
+        granting = asyncio.ensure_future(kv.lease(60).__aenter__())
         async with asyncio.timeout(WAIT_S):
             await leases.arrived.wait()
             granting.cancel()

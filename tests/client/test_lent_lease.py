@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 import raftkv
-from raftkv.client.coordination.leasing import AsyncLease
-from raftkv.client.coordination.locking import AsyncLock
+from raftkv.client.coordination.leasing import LeaseKeeper
+from raftkv.client.coordination.locking import LockContender
 from raftkv.client.operation import Operation
 from tests.client.fakes import FakeQueue
 from tests.support import eventually
@@ -27,17 +27,17 @@ async def queue() -> AsyncIterator[FakeQueue]:
 
 
 @pytest.fixture
-async def lease(queue: FakeQueue) -> AsyncLease:
+async def lease(queue: FakeQueue) -> LeaseKeeper:
     return await queue.lease()
 
 
 @pytest.fixture
-def lock(queue: FakeQueue, lease: AsyncLease, monkeypatch: pytest.MonkeyPatch) -> AsyncLock:
+def lock(queue: FakeQueue, lease: LeaseKeeper, monkeypatch: pytest.MonkeyPatch) -> LockContender:
     monkeypatch.setattr("raftkv.client.coordination.contender.RELEASE_S", 0.1)
-    return AsyncLock(queue.engine_provider, "n", 10, timeout=0.1, wait=None, lease=lease)
+    return LockContender(queue.engine_provider, "n", 10, timeout=0.1, wait=None, lease=lease)
 
 
-async def test_cancelling_an_acquire_deletes_its_key_on_a_shared_lease(queue: FakeQueue, lock: AsyncLock) -> None:
+async def test_cancelling_an_acquire_deletes_its_key_on_a_shared_lease(queue: FakeQueue, lock: LockContender) -> None:
     """A key that is left in the queue blocks the lock for as long as its lease lives."""
     await lock.acquire()
     await lock.release()
@@ -56,7 +56,7 @@ async def test_cancelling_an_acquire_deletes_its_key_on_a_shared_lease(queue: Fa
 
 
 async def test_a_forked_child_does_not_release_the_lock_of_its_parent(
-    queue: FakeQueue, lease: AsyncLease, lock: AsyncLock
+    queue: FakeQueue, lease: LeaseKeeper, lock: LockContender
 ) -> None:
     """A forked child has a copy of the lock object, but the parent still holds the lock."""
     await lock.acquire()
@@ -71,7 +71,7 @@ async def test_a_forked_child_does_not_release_the_lock_of_its_parent(
 
 
 @pytest.mark.long
-async def test_a_failed_release_raises_and_can_be_repeated(queue: FakeQueue, lock: AsyncLock) -> None:
+async def test_a_failed_release_raises_and_can_be_repeated(queue: FakeQueue, lock: LockContender) -> None:
     await lock.acquire()
     queue.refusals["txn"] = raftkv.Unavailable("etcdserver: no leader")
     for _ in range(2):
@@ -87,7 +87,7 @@ async def test_a_failed_release_raises_and_can_be_repeated(queue: FakeQueue, loc
 
 
 @pytest.mark.long
-async def test_a_with_block_raises_if_its_lock_cannot_be_released(queue: FakeQueue, lock: AsyncLock) -> None:
+async def test_a_with_block_raises_if_its_lock_cannot_be_released(queue: FakeQueue, lock: LockContender) -> None:
     with pytest.raises(raftkv.Unavailable):
         async with lock:
             queue.refusals["txn"] = raftkv.Unavailable("etcdserver: no leader")
@@ -105,7 +105,7 @@ async def test_a_with_block_raises_if_its_lock_cannot_be_released(queue: FakeQue
 
 @pytest.mark.long
 async def test_an_exception_in_a_with_block_is_not_replaced_by_a_failed_release(
-    queue: FakeQueue, lock: AsyncLock
+    queue: FakeQueue, lock: LockContender
 ) -> None:
     async def fail() -> None:
         async with lock:
@@ -120,7 +120,7 @@ async def test_an_exception_in_a_with_block_is_not_replaced_by_a_failed_release(
     assert queue.keys == {}
 
 
-async def test_an_acquire_ended_by_the_server_deletes_its_key(queue: FakeQueue, lock: AsyncLock) -> None:
+async def test_an_acquire_ended_by_the_server_deletes_its_key(queue: FakeQueue, lock: LockContender) -> None:
     queue.refusals["range"] = raftkv.Cancelled("the server ended the watch")
     with pytest.raises(raftkv.Cancelled):
         await lock.acquire()
@@ -130,7 +130,7 @@ async def test_an_acquire_ended_by_the_server_deletes_its_key(queue: FakeQueue, 
 
 @pytest.mark.long
 async def test_a_waiting_lock_keeps_its_place_in_the_queue_on_the_next_event_loop(
-    queue: FakeQueue, lock: AsyncLock
+    queue: FakeQueue, lock: LockContender
 ) -> None:
     """asyncio cancels the tasks that still run when a loop ends. This must not count as giving up the place in the
     queue.
@@ -163,7 +163,7 @@ async def test_a_lock_whose_release_is_repeated_was_not_lost(queue: FakeQueue, m
         monkeypatch.setattr(queue, "perform", perform)
         raise raftkv.Unavailable("the connection broke", outcome=raftkv.Outcome.UNKNOWN)
 
-    async with AsyncLock(queue.engine_provider, "n", 10, timeout=1, wait=None):
+    async with LockContender(queue.engine_provider, "n", 10, timeout=1, wait=None):
         monkeypatch.setattr(queue, "perform", lose_first_response)
 
     assert queue.keys == {}
@@ -172,8 +172,8 @@ async def test_a_lock_whose_release_is_repeated_was_not_lost(queue: FakeQueue, m
 @pytest.mark.long
 async def test_locks_that_start_the_same_lease_at_once_share_it(queue: FakeQueue) -> None:
     """A second lease would be renewed until the client is closed, and its lock would never become free."""
-    lease = AsyncLease(queue.engine_provider, 1000, timeout=1)
-    locks = [AsyncLock(queue.engine_provider, name, 10, timeout=1, wait=None, lease=lease) for name in ("a", "b")]
+    lease = LeaseKeeper(queue.engine_provider, 1000, timeout=1)
+    locks = [LockContender(queue.engine_provider, name, 10, timeout=1, wait=None, lease=lease) for name in ("a", "b")]
     queue.may_proceed.clear()
     acquiring = [asyncio.create_task(lock.acquire()) for lock in locks]
     await eventually(lambda: queue.arrived > 0)
@@ -193,13 +193,13 @@ async def test_a_callback_that_raises_does_not_hide_the_loss_of_a_lease(queue: F
     def fail(_: object) -> None:
         raise ZeroDivisionError
 
-    told: list[AsyncLock] = []
+    told: list[raftkv.aio.AsyncLock] = []
     kv = raftkv.aio.connect("127.0.0.1:1")
-    kv.sender.engine_provider = queue.engine_provider
+    kv._sender.engine_provider = queue.engine_provider
     lease = await kv.lease(1000)
     for name in "abcd":
         await kv.lock(name, lease=lease, on_lost=told.append if name in "ab" else fail).acquire()
 
-    lease.validity.end("it expired", is_lost=True)
+    lease._inner.validity.end("it expired", is_lost=True)
 
     await eventually(lambda: len(told) == 2)

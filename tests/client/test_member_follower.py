@@ -145,7 +145,7 @@ def test_a_foreign_cluster_at_a_learned_address_gets_neither_a_password_nor_a_wr
     with raftkv.connect(given.endpoint, discover=True, timeout=WAIT_S, **LOGIN) as kv:
         kv.put("payload", "1")
         wait_for(lambda: kv.endpoints == (given.endpoint, learned.endpoint), "the client has learned nothing")
-        token = kv.sender.access.login.token.encode()
+        token = kv._sender.access.login.token.encode()
 
         learned.lead_to(foreign)
         given.lead_to("")
@@ -335,10 +335,10 @@ async def test_the_flag_reaches_the_clients_of_commands(discover) -> None:
     settings = Settings(endpoints=("127.0.0.1:1",), discover=discover)
     with client_of(settings) as kv:
         async with async_client_of(settings) as akv:
-            assert kv.sender.access.discover is akv.sender.access.discover is discover
+            assert kv._sender.access.discover is akv._sender.access.discover is discover
 
 
 @pytest.mark.parametrize("discover", [True, False])
 def test_a_pickled_client_keeps_the_option(discover) -> None:
     with raftkv.connect("127.0.0.1:1", discover=discover) as kv, pickle.loads(pickle.dumps(kv)) as copy:
-        assert copy.sender.access.discover is discover
+        assert copy._sender.access.discover is discover

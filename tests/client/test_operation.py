@@ -30,7 +30,7 @@ def test_every_operation_of_a_batch_has_the_right_field() -> None:
         calls.put("k", "v"),
         calls.get("k"),
         calls.delete("k"),
-        calls.txn(TxnBuilder().then(OPERATIONS.put("k", "v")).request),
+        calls.txn(TxnBuilder().then(OPERATIONS.put("k", "v"))._request),
     ]
 
     request = store_pb2.BatchRequest.FromString(batch_request(operations))

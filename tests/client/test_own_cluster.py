@@ -106,7 +106,7 @@ def meet_neighbour(network, kv, key, own, other, caplog):
     def has_met():
         reroute(network, unused_address(), other, own)
         assert kv.get(key).value == b"own"
-        return kv.sender.access.cluster.rule.neighbours and "is not used: it belongs to another cluster" in caplog.text
+        return kv._sender.access.cluster.rule.neighbours and "is not used: it belongs to another cluster" in caplog.text
 
     wait_for(has_met)
 

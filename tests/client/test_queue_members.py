@@ -14,7 +14,7 @@ import pytest
 
 import raftkv
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
-from raftkv.client.coordination.leasing import AsyncLease
+from raftkv.client.coordination.leasing import LeaseKeeper
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import rpc_pb2
 from tests.support import wait_for
@@ -155,7 +155,7 @@ def disturb_first_entry(monkeypatch: pytest.MonkeyPatch, disturb: Callable[[byte
     # Otherwise, the request that enters the queue also reads it.
     monkeypatch.setattr("raftkv.client.transport.engine.Engine.has_compound_commands", False)
 
-    async def disturbed(queue: KeyQueue, lease: AsyncLease, value: bytes) -> tuple[QueueEntry, bytes]:
+    async def disturbed(queue: KeyQueue, lease: LeaseKeeper, value: bytes) -> tuple[QueueEntry, bytes]:
         monkeypatch.setattr(KeyQueue, "enter", enter)
         entered = await enter(queue, lease, value)
         await asyncio.to_thread(disturb, entered[0].key)

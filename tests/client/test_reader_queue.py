@@ -272,7 +272,7 @@ def test_the_listing_shows_all_readers_before_the_first_writer_as_holders(kv, na
     for shared in (True, True, False, True):
         add_member(kv, name, sign(0, is_shared=shared))
 
-    found = finished(lock_listing.read_lock(kv.sender, name.encode(), members_max=members_max))
+    found = finished(lock_listing.read_lock(kv._sender, name.encode(), members_max=members_max))
 
     assert (found.kind, found.slots, len(found.holders), found.waiting) == ("shared", 2, members_max or 2, 2)
 

@@ -41,7 +41,7 @@ def test_a_lost_registration_returns_and_logs_both_events(kv, key, caplog, loss)
         if loss == "key":
             kv.delete(key)
         else:
-            kv.sender.runner.perform(lease_calls.revoke(kv.require(key).lease), WAIT_S)
+            kv._sender.runner.perform(lease_calls.revoke(kv.require(key).lease), WAIT_S)
 
         wait_for(lambda: "is registered again" in caplog.text)
         assert "is lost" in caplog.text

@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import raftkv
-from raftkv.client.coordination.locking import AsyncLock
+from raftkv.client.coordination.locking import LockContender
 from tests.client.fakes import FakeQueue
 from tests.client.test_lease import TTL_S, revoke
 from tests.client.test_lock import wait_until_timeout
@@ -206,7 +206,7 @@ def test_the_lock_of_a_dead_thread_is_free_after_its_lease_expired(kv: raftkv.Cl
 async def test_acquire_ends_at_its_timeout_although_no_server_answers() -> None:
     """The lease expires by itself, so the caller need not wait until it is revoked."""
     queue = FakeQueue()
-    holder, lock = (AsyncLock(queue.engine_provider, "n", 100, timeout=WAIT_S, wait=None) for _ in range(2))
+    holder, lock = (LockContender(queue.engine_provider, "n", 100, timeout=WAIT_S, wait=None) for _ in range(2))
     await holder.acquire()
     queue.may_proceed.clear()
     loop = asyncio.get_running_loop()
@@ -222,7 +222,7 @@ async def test_acquire_ends_at_its_timeout_although_no_server_answers() -> None:
 async def test_a_cancelled_acquire_does_not_wait_for_silent_servers() -> None:
     queue = FakeQueue()
     queue.refusals["range"] = raftkv.Unavailable("who is before us is not known", outcome=raftkv.Outcome.NOT_APPLIED)
-    waiting = asyncio.create_task(AsyncLock(queue.engine_provider, "n", 10, timeout=5, wait=None).acquire())
+    waiting = asyncio.create_task(LockContender(queue.engine_provider, "n", 10, timeout=5, wait=None).acquire())
     await eventually(lambda: queue.keys)
     queue.may_proceed.clear()
     waiting.cancel()
@@ -237,7 +237,7 @@ async def test_acquire_raises_instead_of_reporting_an_unreachable_lock_as_taken(
     """The request for the lock timed out long before the caller's own timeout."""
     queue = FakeQueue()
     queue.refusals["lease_grant"] = raftkv.DeadlineExceeded("no leader", outcome=raftkv.Outcome.NOT_APPLIED)
-    lock = AsyncLock(queue.engine_provider, "n", 10, timeout=0.1, wait=None)
+    lock = LockContender(queue.engine_provider, "n", 10, timeout=0.1, wait=None)
 
     with pytest.raises(raftkv.DeadlineExceeded, match="no leader"):
         await lock.acquire(True, WAIT_S)

@@ -212,7 +212,7 @@ def test_a_snapshot_and_the_calls_of_an_adapter_are_spans(recorded, node):
     with raftkv.connect(node) as kv:
         kv.snapshot(io.BytesIO())
         entries.update(kv, "entry", lambda _: entries.Entry(b"1", entries.NEVER))
-        wait_for(lambda: kv.put("k", "v") and kv.sender.has_compound_commands())
+        wait_for(lambda: kv.put("k", "v") and kv._sender.has_compound_commands())
         entries.add(kv, "entry", 1)
 
     assert [name for name in recorded.names if name != "put"] == ["snapshot", "change", "increment"]

@@ -203,7 +203,7 @@ def test_requiring_a_missing_key_raises_key_error(kv, name):
 def test_a_first_increment_in_a_transaction_is_no_conflict(kv, name):
     kv.txn().then(kv.op.increment(name)).commit()
 
-    assert not kv.sender.contention.is_expected(name.encode())
+    assert not kv._sender.contention.is_expected(name.encode())
 
 
 def test_simultaneous_reads_of_an_attempt_see_one_revision(endpoint, name, monkeypatch):
@@ -213,7 +213,7 @@ def test_simultaneous_reads_of_an_attempt_see_one_revision(endpoint, name, monke
     async def read_both():
         async with raftkv.aio.connect(endpoint) as kv:
             await kv.put_many(dict.fromkeys(keys, 1))
-            send, numbers, was_read = kv.sender.send, itertools.count(1), asyncio.Event()
+            send, numbers, was_read = kv._sender.send, itertools.count(1), asyncio.Event()
 
             async def change_between_the_first_two(operation, timeout):
                 if next(numbers) == 2:
@@ -226,7 +226,7 @@ def test_simultaneous_reads_of_an_attempt_see_one_revision(endpoint, name, monke
             async def read(attempt):
                 return [item.text for item in await asyncio.gather(*map(attempt.get, keys))]
 
-            monkeypatch.setattr(kv.sender, "send", change_between_the_first_two)
+            monkeypatch.setattr(kv._sender, "send", change_between_the_first_two)
             return await kv.transact(read)
 
     assert asyncio.run(read_both()) == ["1", "1"]

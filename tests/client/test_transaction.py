@@ -23,7 +23,7 @@ def test_transaction_conditions_are_written_as_python_comparisons() -> None:
     ]
 
     c = rpc_pb2.Compare
-    assert [condition.compare for condition in conditions] == [
+    assert [condition._compare for condition in conditions] == [
         c(key=b"k", target=c.VALUE, result=c.EQUAL, value=b"v"),
         c(key=b"k", target=c.VALUE, result=c.NOT_EQUAL, value=b"v"),
         c(key=b"k", target=c.VERSION, result=c.LESS, version=3),
@@ -54,7 +54,7 @@ def test_a_transaction_condition_must_compare_equal_types() -> None:
         _ = KeyReference("k").version == "1"
     with pytest.raises(TypeError, match="numbers are compared with == and != only"):
         _ = KeyReference("k").value > 9
-    assert (KeyReference("k").value == 9).compare.value == b"9"
+    assert (KeyReference("k").value == 9)._compare.value == b"9"
 
 
 def test_repeated_when_then_and_otherwise_are_combined() -> None:
@@ -64,7 +64,7 @@ def test_repeated_when_then_and_otherwise_are_combined() -> None:
     builder = TxnBuilder().when(key.exists).when(key.version > 1).then(op.put("a", "1"), op.get("b"))
     builder.then(op.txn(nested)).otherwise(op.range(prefix="c", limit=2))
 
-    request = builder.request
+    request = builder._request
     assert len(request.compare) == 2
     assert [operation.WhichOneof("request") for operation in request.success] == [
         "request_put",

@@ -73,7 +73,7 @@ def test_a_leader_revokes_its_lost_lease_after_the_outage_but_not_before_its_blo
     def renew_and_count(name):
         for lease in leases:
             with suppress(raftkv.NotFound):
-                finished(kv.sender.send(lease_calls.keep_alive(lease), None))
+                finished(kv._sender.send(lease_calls.keep_alive(lease), None))
         return kv.count(prefix=f"{name}/")
 
     def lead():

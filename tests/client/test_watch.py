@@ -140,7 +140,7 @@ def test_closing_a_watch_from_another_thread_ends_its_iteration(endpoint: str) -
 async def test_closing_the_client_ends_its_watches(endpoint: str) -> None:
     kv = raftkv.aio.connect(endpoint)
     events = kv.watch("closing")
-    await events.start()
+    await events.__aenter__()
     waiting = asyncio.create_task(events.next())
     await kv.close()
     with pytest.raises(raftkv.Cancelled):

@@ -77,5 +77,5 @@ async def test_an_asyncio_watch_from_a_longer_outage_than_its_timeout_says_so(ne
         await kv.put(key, "missed")
 
         with pytest.raises(raftkv.DeadlineExceeded):
-            await watch.start()
+            await watch.__aenter__()
         await watch.close()

@@ -44,7 +44,7 @@ async def test_waiting_for_a_watch_ends_at_the_timeout_and_the_watch_continues(s
         await eventually(lambda: store.watching == 1)
 
         store.may_proceed.set()
-        await events.start()
+        await events.__aenter__()
         with pytest.raises(raftkv.DeadlineExceeded, match=r"no event within 0.05 s$"):
             await events.next(timeout=0.05)
 
@@ -158,7 +158,7 @@ async def test_a_garbage_collected_watch_ends(store: FakeStore) -> None:
     async with raftkv.aio.connect(store.address) as kv:
         for _ in range(5):
             events = kv.watch("k")
-            await events.start()
+            await events.__aenter__()
             del events
         await eventually(lambda: store.watching == 0)
 
@@ -166,7 +166,7 @@ async def test_a_garbage_collected_watch_ends(store: FakeStore) -> None:
 async def test_a_watch_ends_after_an_exception_in_its_task(store: FakeStore) -> None:
     async def fail(kv: raftkv.AsyncClient) -> None:
         events = kv.watch("k")
-        await events.start()
+        await events.__aenter__()
         raise ZeroDivisionError
 
     async with raftkv.aio.connect(store.address) as kv:

@@ -34,7 +34,7 @@ async def values(events: raftkv.AsyncWatch, wanted: int) -> list[int]:
 async def test_hundreds_of_watches_need_one_stream(store: FakeStore) -> None:
     async with proxy_with_stream_limit(store.address, 2) as proxy, raftkv.aio.connect(proxy.address) as kv:
         watches = [kv.watch(f"k{number}", revision=1) for number in range(300)]
-        await asyncio.gather(*(events.start() for events in watches))
+        await asyncio.gather(*(events.__aenter__() for events in watches))
 
         assert (store.watching, store.watch_streams) == (300, 1)
         assert (proxy.open_max <= 2, proxy.connections) == (True, 1)
@@ -44,8 +44,8 @@ async def test_hundreds_of_watches_need_one_stream(store: FakeStore) -> None:
 async def test_closing_a_watch_leaves_the_others_alone(endpoint: str) -> None:
     async with raftkv.aio.connect(endpoint) as kv:
         kept, closed = kv.watch("kept"), kv.watch("closed")
-        await kept.start()
-        await closed.start()
+        await kept.__aenter__()
+        await closed.__aenter__()
         await closed.close()
 
         await kv.put("kept", "1")
@@ -59,7 +59,7 @@ async def test_a_refused_watch_leaves_the_others_alone(endpoint: str) -> None:
         revision = (await kv.put("kept", "0")).revision
         await kv.put("kept", "0")
         kept, compacted, empty = kv.watch("kept"), kv.watch("a", revision=revision - 1), kv.watch("b", "a")
-        await kept.start()
+        await kept.__aenter__()
         await kv.compact(revision)
 
         with pytest.raises(raftkv.Compacted):
@@ -81,7 +81,7 @@ async def test_a_watch_that_is_not_read_holds_up_no_other(endpoint: str, monkeyp
         await kv.put("quick", "1")
         assert await values(quick, 1) == [1]
 
-        found = [int(event.text) for batch in slow.buffered() for event in batch]
+        found = [int(event.text) for batch in slow._buffered() for event in batch]
         assert len(found) < 500, "the server keeps the rest"
         found += await values(slow, 1_000 - len(found))
 
@@ -93,10 +93,10 @@ async def test_each_watch_that_asks_for_progress_is_answered(endpoint: str) -> N
     """Servers answer for all watches of a stream together, and not before the last of them has begun."""
     async with raftkv.aio.connect(endpoint) as kv:
         future = kv.watch("k", revision=1_000_000)
-        await future.start()
+        await future.__aenter__()
         watches = [kv.watch(f"quiet/{number}", progress=True) for number in range(5)]
         for events in watches:
-            await events.start()
+            await events.__aenter__()
             revision = (await kv.put("noise", "")).revision
             await events.request_progress()
 
@@ -108,8 +108,8 @@ async def test_each_watch_that_asks_for_progress_is_answered(endpoint: str) -> N
 async def test_only_who_asks_for_progress_is_told(endpoint: str) -> None:
     async with raftkv.aio.connect(endpoint) as kv:
         curious, patient = kv.watch("a", progress=True), kv.watch("b", progress=True)
-        await curious.start()
-        await patient.start()
+        await curious.__aenter__()
+        await patient.__aenter__()
         await curious.request_progress()
         await curious.next(timeout=WAIT_S)
 
@@ -124,7 +124,7 @@ async def test_a_progress_request_survives_the_server_that_had_it(
     first, second = await new_store(), await new_store()
     async with raftkv.aio.connect([first.address, second.address]) as kv:
         events = kv.watch("k", revision=1, progress=True)
-        await events.start()
+        await events.__aenter__()
         first.may_proceed.clear()
         await events.request_progress()
         await first.stop()
@@ -138,7 +138,7 @@ async def test_watches_continue_together_when_their_server_fails(new_store: NewS
     first, second = await new_store(), await new_store()
     async with raftkv.aio.connect([first.address, second.address]) as kv:
         watches = [kv.watch(f"k{number}", revision=1) for number in range(100)]
-        await asyncio.gather(*(events.start() for events in watches))
+        await asyncio.gather(*(events.__aenter__() for events in watches))
         await first.stop()
 
         await eventually(lambda: (second.watching, second.watch_streams) == (100, 1))
@@ -156,7 +156,7 @@ async def test_a_watch_that_is_replayed_does_not_hold_up_a_quiet_one(node: str) 
                 caller.call(paths.PUT, key=b"quiet", value=b"1")
                 caller.call(paths.RANGE, key=b"quiet")
             assert await values(quiet, 1) == [1]
-            before += [int(event.text) for batch in replayed.buffered() for event in batch]
+            before += [int(event.text) for batch in replayed._buffered() for event in batch]
             rest = await values(replayed, 5_000 - len(before))
 
     assert sorted(before + rest) == list(range(5_000))
@@ -168,8 +168,8 @@ async def test_a_new_watch_gets_a_new_login_and_the_others_keep_their_stream(sto
     """etcd refuses watches on a stream whose login has expired, and serves the older ones."""
     async with raftkv.aio.connect(store.address, user="me", password="secret") as kv:
         older, newer = kv.watch("a", revision=1), kv.watch("b", revision=1)
-        await older.start()
+        await older.__aenter__()
         store.expired_tokens.add("token 1")
-        await newer.start()
+        await newer.__aenter__()
 
         assert (store.watching, store.watch_streams, store.watches_created) == (2, 2, 2)

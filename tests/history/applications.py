@@ -120,7 +120,7 @@ class PythonApplication:
         """A mirror hides compactions, so a plain watch runs beside it."""
         mirror = self._mirrors[prefix] = self._call(self._kv.mirror, prefix)
         watch = self._call(self._kv.watch, prefix=prefix, revision=mirror.revision + 1 if has_start else 0)
-        self._call(watch.start if hasattr(watch, "start") else watch.__enter__)
+        self._call(watch.__aenter__ if hasattr(watch, "__aenter__") else watch.__enter__)
         self._watchers[prefix] = self._threads.submit(self._drain, watch)
 
     def _drain(self, watch: Any) -> None:

@@ -128,7 +128,7 @@ def store(tmp_path):
 
 def lasting_lease(kv, ttl=300):
     """It outlasts each outage of a test, and is renewed twice a second."""
-    return Lease(kv.sender.runner, ttl, timeout=WAIT_S, renewals_per_ttl=2 * ttl)
+    return Lease(kv._sender.runner, ttl, timeout=WAIT_S, renewals_per_ttl=2 * ttl)
 
 
 class Application:
@@ -497,7 +497,7 @@ async def test_the_asyncio_client_finds_out_as_a_leader_and_as_an_observer(store
         observed = leader.observe()
         assert (await observed.next(timeout=WAIT_S)).text == "old"
         watch = kv.watch("k")
-        await watch.start()
+        await watch.__aenter__()
 
         await asyncio.to_thread(store.go_back, "force")
 

@@ -85,7 +85,7 @@ async def test_a_client_with_one_member_keeps_its_locks_leases_and_watches(site,
                 while "lost " not in caplog.text:
                     await kv.get("mode")
 
-                new_call = asyncio.create_task(kv.lease(30).start())
+                new_call = asyncio.create_task(kv.lease(30).__aenter__())
                 await asyncio.sleep(0)
                 await kv.put("mode", "during")
                 assert [event.item.value for event in await anext(watch)] == [b"during"]

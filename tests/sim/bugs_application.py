@@ -235,13 +235,13 @@ def a_renewal_counts_from_its_response(plant: Planter) -> None:
 
 @bug(0, tier=7, seed=1)
 def transact_does_not_compare_a_missing_key(plant: Planter) -> None:
-    commit = AttemptBase.commit
+    commit = AttemptBase._commit
 
     def forgetful(attempt):
         attempt._read = {key: item for key, item in attempt._read.items() if item}
         return commit(attempt)
 
-    plant(AttemptBase, "commit", forgetful)
+    plant(AttemptBase, "_commit", forgetful)
 
 
 @bug(0, tier=7, seed=1)

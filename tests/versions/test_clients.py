@@ -42,7 +42,7 @@ def test_one_client_counts_and_locks_at_every_step_of_an_upgrade(
             for _ in range(20):
                 with kv.lock("turn", ttl=600):
                     numbers.append(kv.increment("n"))
-            assert kv.sender.has_compound_commands()
+            assert kv._sender.has_compound_commands()
             if name is not None:
                 cluster.use_command(name, current_version.serve)
                 cluster.restart(name)

@@ -276,7 +276,7 @@ class RaftkvBackend(BaseTaskBackend):
     def _save(self, job: Job, record: Record, is_ours: Condition) -> None:
         def commit(put: TxnOperation) -> None:
             txn = self._store.kv.txn().when(is_ours).then(put)
-            txn.request.usesReserve = True  # A full store still accepts it, because it helps to empty a queue.
+            txn._request.usesReserve = True  # A full store still accepts it, because it helps to empty a queue.
             if not txn.commit().succeeded:
                 raise LeaseLost(f"{job!r} no longer belongs to this worker")
 
@@ -288,7 +288,7 @@ class RaftkvBackend(BaseTaskBackend):
         async def send() -> T:
             return request()
 
-        return finished(retried_through_outage(send, self._store.kv.sender, subject))
+        return finished(retried_through_outage(send, self._store.kv._sender, subject))
 
     def _write(self, task_id: str, record: Record, commit: Callable[[TxnOperation], None]) -> None:
         """Pass the put of a record to `commit`. Unlike that of a `ttl`, its lease can be evictable."""

@@ -62,7 +62,7 @@ def read_own_key(client: Client, key: bytes, ttl: int) -> Any:
 
     kind = Kind(name="range", path=paths.RANGE, parse=rpc_pb2.RangeResponse.FromString, reads=True)
     get = Operation(kind, rpc_pb2.RangeRequest(key=key).SerializeToString(), lambda response: response)
-    return finished(client.sender.send(get, max(min(ttl, DEFAULT_TTL_S), client.sender.timeout)))
+    return finished(client._sender.send(get, max(min(ttl, DEFAULT_TTL_S), client._sender.timeout)))
 
 
 def run_command(

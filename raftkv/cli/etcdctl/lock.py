@@ -86,7 +86,7 @@ def lock(settings: Settings, arguments: tuple[str, ...], ttl: int, service: bool
 
             Service(client, arguments[0], arguments[1:], ttl, is_mixed=kill_mode == "mixed").run()
             return
-        name, sender = os.fsencode(arguments[0]), client.sender
+        name, sender = os.fsencode(arguments[0]), client._sender
         held = Lock(sender.runner, name, ttl, timeout=sender.timeout, wait=None, renewals_per_ttl=RENEWALS_PER_TTL)
         try:
             with interruptible():

@@ -82,9 +82,9 @@ class ResponseWatch:
     """
 
     def __init__(self, client: Client, request: WatchCreateRequest, timeout_s: float) -> None:
-        self._cursor = _ResponseCursor(request, client.sender.access.cluster.history)
-        self._watch = Watch(client.sender.runner, self._cursor, timeout_s)
-        self._watch.client = client
+        self._cursor = _ResponseCursor(request, client._sender.access.cluster.history)
+        self._watch = Watch(client._sender.runner, self._cursor, timeout_s)
+        self._watch._client = client
         self._is_closed = False
 
     def responses(self) -> Iterator[WatchResponse]:

@@ -75,7 +75,7 @@ class Service:
         """Wait for the first connection, or raise Unreachable if certificates prevent it at most endpoints. Later, that
         counts as an outage, because a certificate can be renewed while the standby waits.
         """
-        report_at = time.monotonic() + self._client.sender.timeout
+        report_at = time.monotonic() + self._client._sender.timeout
         while True:
             try:
                 self._client.get(os.fsencode(self._name) + b"/", timeout=PROBE_S)
@@ -108,7 +108,7 @@ class Service:
 
     def _acquire(self) -> tuple[Lease, Lock]:
         """Wait for the lock, through any outage."""
-        sender = self._client.sender
+        sender = self._client._sender
         while True:
             lease = None
             try:
@@ -134,7 +134,7 @@ class Service:
             time.sleep(RETRY_S)
 
     def _holder(self) -> str:
-        found = finished(read_lock(self._client.sender, os.fsencode(self._name), members_max=1))
+        found = finished(read_lock(self._client._sender, os.fsencode(self._name), members_max=1))
         if found is None:
             return "a holder that has just left"
         return found.holders[0].process or f"lease {found.holders[0].lease}"
@@ -147,7 +147,7 @@ class Service:
             self._report("waiting for the store", f": {error}")
 
     def _report_loss(self, lease: Lease, held: Lock) -> None:
-        is_taken = held.lost.is_set() and lease.inner.validity.expires_in() > 0
+        is_taken = held.lost.is_set() and lease._inner.validity.expires_in() > 0
         why = "its key was deleted" if is_taken else "its lease was not renewed in time"
         self._report("lost", f" the lock, so the command is ended: {why}")
 

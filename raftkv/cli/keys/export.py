@@ -124,7 +124,7 @@ def _export(settings: Settings, prefix: bytes, revision: int, output: _Output) -
         stored, done = Stored(kv), 0
         request = calls.range_request(prefix=prefix, revision=revision)
         request.count_only = True
-        whole = kv.sender.runner.perform(calls.range_page(request), kv.sender.timeout)
+        whole = kv._sender.runner.perform(calls.range_page(request), kv._sender.timeout)
         revision = revision or whole.revision
         for page in stored.pages(prefix, prefix_end(prefix), revision):
             lines = list(_lines(page, stored, counts, os.fsencode(settings.namespace), recognizer))

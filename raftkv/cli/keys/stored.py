@@ -45,7 +45,7 @@ class Stored:
             RequestError, such as Compacted.
         """
         request = calls.range_request(start, end, revision=revision)
-        pages, sender = Pages(request, page=PAGE_FIRST), self.kv.sender
+        pages, sender = Pages(request, page=PAGE_FIRST), self.kv._sender
         items: Sequence[KeyValue] = ()
         while (operation := pages.next_page()) is not None:
             result = sender.runner.begin(operation, sender.timeout)
@@ -80,7 +80,7 @@ class Stored:
         if len(self._leases) > LEASES_KEPT_MAX:
             self._leases.clear()
         unknown = [lease for lease in {item.lease for item in items} if lease and lease not in self._leases]
-        sender = self.kv.sender
+        sender = self.kv._sender
         for at in range(0, len(unknown), LEASES_IN_FLIGHT):
             some = unknown[at : at + LEASES_IN_FLIGHT]
             results = [sender.runner.begin(_time_to_live(lease), sender.timeout) for lease in some]

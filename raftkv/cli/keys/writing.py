@@ -55,7 +55,7 @@ class Writer:
         self.revisions: set[int] = set()
         self.is_in_doubt = False
         self.is_interrupted = False
-        self._sender = kv.sender
+        self._sender = kv._sender
         self._in_flight: deque[tuple[Group, Result]] = deque()
 
     def checked(self, changes: Iterable[Change]) -> Iterator[Change]:

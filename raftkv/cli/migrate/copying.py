@@ -255,7 +255,7 @@ class Copy:
                     # comparison checks this.
                     self.revision = end
                 continue
-            batches = [batch for batch in (first, *watch.buffered()) if not end or batch.revision <= end]
+            batches = [batch for batch in (first, *watch._buffered()) if not end or batch.revision <= end]
             await self.replay.write(map(step_of, batches))
             self.changes += sum(map(len, batches))
             self.revision = batches[-1].revision if batches else end

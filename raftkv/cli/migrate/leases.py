@@ -91,7 +91,7 @@ class Leases:
             self._has_lost_keys |= lease in self._check_at and original.TTL > 0
             left_s = await self._grant(lease, original)
         elif (renews or left_s < original.TTL) and not original.countsStops:
-            left_s = (await self._destination.sender.send(lease_calls.keep_alive(lease), None)).TTL
+            left_s = (await self._destination._sender.send(lease_calls.keep_alive(lease), None)).TTL
         self._check_at[lease] = time.monotonic() + left_s / 3
         return True
 
@@ -100,7 +100,7 @@ class Leases:
         ttl = max(original.TTL, 0) + LATE_S if original.countsStops else original.grantedTTL
         request = lease_calls.grant(lease, ttl, counts_stops=original.countsStops)
         try:
-            return await self._destination.sender.send(request, None)
+            return await self._destination._sender.send(request, None)
         except FailedPrecondition as error:
             if error.message != LEASE_EXISTS:
                 raise
@@ -123,4 +123,4 @@ async def _failing(check: Callable[[int], Awaitable[bool]], leases: Iterable[int
 async def _time_to_live(client: AsyncClient, lease: int) -> LeaseTimeToLiveResponse:
     request = LeaseTimeToLiveRequest(ID=lease, kind=True).SerializeToString()
     operation = Operation[LeaseTimeToLiveResponse](lease_calls.TIME_TO_LIVE, request, lambda response: response)
-    return await client.sender.send(operation, None)
+    return await client._sender.send(operation, None)

@@ -168,7 +168,7 @@ class Replay:
         """Send steps together. raftkv almost always applies them in order, but does not promise it. If it has not, or if
         one has failed, write them again, one at a time. etcd takes no batches, and always gets one at a time.
         """
-        if len(steps) > 1 and self._destination.sender.has_compound_commands():
+        if len(steps) > 1 and self._destination._sender.has_compound_commands():
             results = await asyncio.gather(*map(self._commit, steps), return_exceptions=True)
             for result in results:
                 if isinstance(result, BaseException) and not isinstance(result, RequestError):
@@ -211,7 +211,7 @@ class Replay:
     def _commit(self, step: Step) -> Awaitable[int]:
         """Send one transaction. The result is its revision."""
         operation = Operation[int](TXN, request_of(step).SerializeToString(), lambda done: done.header.revision)
-        return self._destination.sender.send(operation, None)
+        return self._destination._sender.send(operation, None)
 
 
 def request_of(step: Step) -> TxnRequest:

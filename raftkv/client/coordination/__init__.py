@@ -3,8 +3,10 @@
     Lock, Election ──► Contender ──► AsyncContender: queue, own, leave
                                          │ LocalMutex   callers in this process, one at a time
                                          │ KeyQueue     contenders in the cluster, in order of their create revisions
-                                         │ AsyncLease   deletes the contender's key if this process dies
+                                         │ LeaseKeeper  deletes the contender's key if this process dies
                                          └ Ownership    lost with the lease or the key
+
+`AsyncLock`, `AsyncElection` and `AsyncLease` wrap the same objects for asyncio (`asyncio_wrappers`).
 
 A *contender* holds or waits for a lock, or is a candidate in an election. A shared lock has another rule for becoming
 an owner (`reader_queue`). A blocking lock that is free and briefly held stays on the calling thread (`direct_hold`).

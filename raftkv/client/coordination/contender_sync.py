@@ -37,7 +37,7 @@ class Contender(Generic[Inner]):
             host's clock, or when another client has deleted the key.
     """
 
-    client: object = None
+    _client: object = None
     """Reference to the client, which keeps the client open while this object exists."""
 
     def __init__(self, runner: Runner, inner: Inner) -> None:

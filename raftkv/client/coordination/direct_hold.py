@@ -8,7 +8,7 @@
 A signal handler can interrupt the thread at any step, so the two share no mutex. Each step belongs to the side that
 claims it first, with one atomic `dict.setdefault`.
 
-The lease is *presumed*: the client chooses its ID, and one request grants it and adds the key (`AsyncLease.presume`).
+The lease is *presumed*: the client chooses its ID, and one request grants it and adds the key (`LeaseKeeper.presume`).
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable
 
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
-from raftkv.client.coordination.leasing import AsyncLease
+from raftkv.client.coordination.leasing import LeaseKeeper
 from raftkv.client.coordination.local_mutex import Caller
 from raftkv.client.coordination.ownership import Ownership
 from raftkv.client.operation import Operation, ThreadWaiter
@@ -32,7 +32,7 @@ class DirectHold:
     """
 
     def __init__(
-        self, runner: Runner, queue: KeyQueue, lease: AsyncLease, caller: Caller, move_to_loop: Callable[[], None]
+        self, runner: Runner, queue: KeyQueue, lease: LeaseKeeper, caller: Caller, move_to_loop: Callable[[], None]
     ) -> None:
         lease.presume()
         self.lease = lease
@@ -91,7 +91,7 @@ class DirectHold:
 
     # On the event loop ------------------------------------------------------------------------------------------------
 
-    def start_lease(self) -> AsyncLease:
+    def start_lease(self) -> LeaseKeeper:
         """Let the lease take the place of this object among the client's tasks."""
         self._runner.discard(self)
         self._is_over = True
@@ -99,7 +99,7 @@ class DirectHold:
             self._runner.add(self.lease)
         return self.lease
 
-    def adopt(self) -> AsyncLease:
+    def adopt(self) -> LeaseKeeper:
         """Like `start_lease`, after the thread has left `enter` without becoming the owner."""
         if self._entry is None:
             self._entering.settle(None)  # After an interrupt, it might still be queued.

@@ -35,8 +35,8 @@ from raftkv.errors import Cancelled, Compacted, DeadlineExceeded, Outcome, Still
 _NOTHING_NEW: Final = "no new leader or value"
 
 
-class AsyncElection(AsyncContender):
-    """An election. Create it with `AsyncClient.election`."""
+class Candidate(AsyncContender):
+    """A candidate in an election, on the client's event loop. `Election` and `AsyncElection` wrap it."""
 
     NEVER_OURS = "not elected: campaign first"
 
@@ -47,7 +47,7 @@ class AsyncElection(AsyncContender):
         ttl: Duration,
         *,
         timeout: float,
-        on_lost: Callable[[AsyncElection], object] | None = None,
+        on_lost: Callable[[Candidate], object] | None = None,
     ) -> None:
         """Arguments are those of `AsyncContender`. The client requests a new lease for every election."""
         queue = KeyQueue(engine_provider, name, timeout=timeout, is_election=True)
@@ -248,8 +248,8 @@ def _closed_error() -> Cancelled:
     return Cancelled("the observation is closed", outcome=Outcome.NOT_APPLIED)
 
 
-class Election(Contender[AsyncElection]):
-    """An election. Create it with `Client.election`. The object uses an `AsyncElection` on the client's event loop."""
+class Election(Contender[Candidate]):
+    """An election. Create it with `Client.election`. The object uses a `Candidate` on the client's event loop."""
 
     def __init__(
         self,
@@ -261,11 +261,11 @@ class Election(Contender[AsyncElection]):
         on_lost: Callable[[Election], object] | None = None,
     ) -> None:
         told = in_a_thread(on_lost, self)
-        super().__init__(runner, AsyncElection(runner, name, ttl, timeout=timeout, on_lost=told))
+        super().__init__(runner, Candidate(runner, name, ttl, timeout=timeout, on_lost=told))
 
-    is_leader: Final[bool] = forwarded_property(AsyncElection.is_leader)
+    is_leader: Final[bool] = forwarded_property(Candidate.is_leader)
 
-    @with_docstring_of(AsyncElection.campaign)
+    @with_docstring_of(Candidate.campaign)
     def campaign(self, value: Value, *, timeout: Duration | None = None) -> None:
         caller = threading.current_thread()
         if self._inner.leads(caller):
@@ -273,20 +273,20 @@ class Election(Contender[AsyncElection]):
             return
         self._wait_in_queue(lambda: self._inner.campaign_for(caller, value, timeout), checked_wait(timeout))
 
-    @with_docstring_of(AsyncElection.proclaim)
+    @with_docstring_of(Candidate.proclaim)
     def proclaim(self, value: Value, *, timeout: Duration | None = None) -> None:
         self._runner.run(lambda _: self._inner.proclaim(value, timeout=timeout), self._inner.seconds(timeout))
 
-    @with_docstring_of(AsyncElection.resign)
+    @with_docstring_of(Candidate.resign)
     def resign(self, *, timeout: Duration | None = None) -> None:
         self._runner.finish(lambda _: self._inner.resign(timeout=timeout), self._inner.seconds(timeout))
 
-    leader = on_loop(AsyncElection.leader)
+    leader = on_loop(Candidate.leader)
 
     def observe(self) -> Observation:
         """Iterate over the current leader, every later leader, and every new value that a leader sets."""
         observation = Observation(self._runner, self._inner.observe())
-        observation.client = self.client
+        observation._client = self._client
         return observation
 
     def __enter__(self) -> Self:
@@ -297,7 +297,7 @@ class Election(Contender[AsyncElection]):
 class Observation(Feed[KeyValue]):
     """Iterates over the keys and values of successive leaders. Create it with `Election.observe`."""
 
-    client: object = None
+    _client: object = None
     """Reference to the client, which keeps the client open while this object exists."""
 
     def __init__(self, runner: Runner, observation: AsyncObservation) -> None:

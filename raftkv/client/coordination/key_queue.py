@@ -19,7 +19,7 @@ from typing import Any, Final, TypeVar
 
 from raftkv.client import calls
 from raftkv.client.calls import Key, to_bytes
-from raftkv.client.coordination.leasing import AsyncLease
+from raftkv.client.coordination.leasing import LeaseKeeper
 from raftkv.client.coordination.loop_tasks import EngineProvider, log, perform_with_retries
 from raftkv.client.coordination.signatures import leader_key, sign
 from raftkv.client.operation import LOCK, Kind, Operation
@@ -138,7 +138,7 @@ class KeyQueue:
         put = rpc_pb2.RequestOp(request_put=calls.put_request(key, self._signature(since), lease=entry.lease))
         return calls.txn(requests.change(entry.key, entry.revision, put, lease=entry.lease))
 
-    def entering(self, lease: AsyncLease, value: bytes) -> Operation[tuple[QueueEntry | None, int]]:
+    def entering(self, lease: LeaseKeeper, value: bytes) -> Operation[tuple[QueueEntry | None, int]]:
         """Return raftkv's compound command that adds a key, and finds out whether it is an owner. It also grants a
         *presumed* lease, which has only an ID so far. Its result is the entry (None if the key existed), and the lease's
         TTL. Needs `Engine.has_compound_commands`.
@@ -163,7 +163,7 @@ class KeyQueue:
         request = store_pb2.LockRequest(prefix=self.prefix, lease=entry.lease, leaves=True)
         return Operation(LOCK, request.SerializeToString(), lambda done: done.create_revision == entry.revision)
 
-    async def enter(self, lease: AsyncLease, value: bytes, *, spent_s: float = 0.0) -> tuple[QueueEntry, bytes]:
+    async def enter(self, lease: LeaseKeeper, value: bytes, *, spent_s: float = 0.0) -> tuple[QueueEntry, bytes]:
         """Add a key on `lease` to the queue, unless this key exists already. Returns its entry and its stored value.
 
         `spent_s` is the part of the timeout that an earlier attempt has used.
@@ -195,7 +195,7 @@ class KeyQueue:
             )
 
     async def entered(
-        self, entering: asyncio.Future[tuple[QueueEntry, bytes]], lease: AsyncLease, *, timeout: float
+        self, entering: asyncio.Future[tuple[QueueEntry, bytes]], lease: LeaseKeeper, *, timeout: float
     ) -> QueueEntry | None:
         """Return the entry that an earlier `enter` has created, even if it got no response; None if there is none."""
         if not entering.done():
@@ -210,7 +210,7 @@ class KeyQueue:
         item = await perform_with_retries(self._engine_provider, lambda: calls.get(key), timeout)
         return None if item is None else QueueEntry(key, item.create_revision, item.lease, item.mod_revision)
 
-    async def set_value(self, entry: QueueEntry, lease: AsyncLease, value: bytes, timeout: float) -> None:
+    async def set_value(self, entry: QueueEntry, lease: LeaseKeeper, value: bytes, timeout: float) -> None:
         """Change the value of the contender's key.
 
         Raises:

@@ -1,4 +1,4 @@
-"""Leases for asyncio. A task renews a lease until it is revoked or lost.
+"""Leases on the client's event loop. A task renews a lease until it is revoked or lost.
 
 The client chooses the ID of a lease. If the response to a grant is lost, it can therefore repeat the request without
 creating a second lease.
@@ -82,11 +82,8 @@ class AsyncLost(LossEvent):
         return validity.is_over
 
 
-class AsyncLease:
-    """A lease. Create it with `AsyncClient.lease`.
-
-        lease = await kv.lease(10)
-        async with kv.lease(10) as lease: ...
+class LeaseKeeper:
+    """Requests, renews and revokes a lease on the client's event loop. `Lease` and `AsyncLease` wrap it.
 
     Attributes:
         lost: an event that is set when the lease was revoked or was not renewed in time.
@@ -98,7 +95,7 @@ class AsyncLease:
         ttl: Duration,
         *,
         timeout: float,
-        on_lost: Callable[[AsyncLease], object] | None = None,
+        on_lost: Callable[[LeaseKeeper], object] | None = None,
         renew: bool = True,
         revoke_on_close: bool = False,
         renewals_per_ttl: int = RENEWALS_PER_TTL,
@@ -464,6 +461,11 @@ def checked_ttl(ttl: Duration) -> int:
     if isinstance(ttl, bool) or not 0 < seconds < 2**63:
         raise ConfigError(f"ttl is {ttl!r}; it must be {DURATION_FORMS}, greater than 0")
     return math.ceil(seconds)
+
+
+def not_a_lease(value: object) -> ConfigError:
+    """Return the error for the argument `lease` of a lock. An ID does not tell the lock when its lease ends."""
+    return ConfigError(f"lease is {value!r}; a lock needs the object that this client's lease() returns, not an ID")
 
 
 def checked_wait(timeout: Duration | None) -> float | None:

@@ -1,4 +1,4 @@
-"""Leases for threads. Each lease object uses an `AsyncLease` on the client's event loop.
+"""Leases for threads. Each lease object uses a `LeaseKeeper` on the client's event loop.
 
 The `Runner` owns that loop (`threads/runner.py`). Its `finish` methods run cleanup that an interrupt must not cancel,
 and `on_loop` makes a blocking method that runs a coroutine method there.
@@ -18,7 +18,7 @@ from typing import Any, Final, Self
 
 from raftkv.client.callbacks import for_thread
 from raftkv.client.coordination.lease_validity import RENEWALS_PER_TTL, LossEvent
-from raftkv.client.coordination.leasing import AsyncLease
+from raftkv.client.coordination.leasing import LeaseKeeper
 from raftkv.client.limits import checked_timeout, checked_wait_limit
 from raftkv.client.operation import SIGNAL_CHECK_INTERVAL_S
 from raftkv.client.threads.blocks import if_interrupted, interrupt_safe_exit
@@ -64,7 +64,7 @@ class Lease:
             host's clock.
     """
 
-    client: object = None
+    _client: object = None
     """Reference to the client, which keeps the client open while this object exists."""
 
     def __init__(
@@ -78,10 +78,10 @@ class Lease:
         revoke_on_close: bool = False,
         renewals_per_ttl: int = RENEWALS_PER_TTL,
     ) -> None:
-        """Arguments are those of `AsyncLease`."""
+        """Arguments are those of `LeaseKeeper`."""
         threaded_on_lost = in_a_thread(on_lost, self)
         self._runner = runner
-        self._inner = AsyncLease(
+        self._inner = LeaseKeeper(
             runner,
             ttl,
             timeout=timeout,
@@ -104,34 +104,34 @@ class Lease:
     @property
     def id(self) -> int:
         """The lease's ID. Most tools show lease IDs in hexadecimal."""
-        return self.inner.id
+        return self._used_inner.id
 
-    ttl: Final[int] = forwarded_property(AsyncLease.ttl)
+    ttl: Final[int] = forwarded_property(LeaseKeeper.ttl)
 
     @property
-    def inner(self) -> AsyncLease:
-        """The `AsyncLease` behind this object, for locks that use this lease."""
+    def _used_inner(self) -> LeaseKeeper:
+        """The `LeaseKeeper` behind this object. From now on, the lease outlives this object, because keys can have it."""
         self._inner.only_user = None
         return self._inner
 
-    @with_docstring_of(AsyncLease.remaining)
+    @with_docstring_of(LeaseKeeper.remaining)
     def remaining(self) -> float:
         return self._inner.remaining()
 
-    @with_docstring_of(AsyncLease.require)
+    @with_docstring_of(LeaseKeeper.require)
     def require(self) -> None:
         self._inner.require()
 
-    keys = on_loop(AsyncLease.keys)
+    keys = on_loop(LeaseKeeper.keys)
 
-    @with_docstring_of(AsyncLease.revoke)
+    @with_docstring_of(LeaseKeeper.revoke)
     def revoke(self, *, timeout: Duration | None = None) -> None:
         seconds = self._timeout if timeout is None else checked_timeout(timeout)
         self._runner.finish(lambda _: self._inner.revoke(timeout=seconds), seconds)
 
-    @with_docstring_of(AsyncLease.__index__)
+    @with_docstring_of(LeaseKeeper.__index__)
     def __index__(self) -> int:
-        return self.inner.__index__()
+        return self._used_inner.__index__()
 
     def __enter__(self) -> Self:
         if_interrupted(self, lambda: self._runner.finish_quietly(lambda _: self._abandon()))
@@ -150,7 +150,7 @@ class Lease:
     __reduce__ = refuse_pickling
 
     def __repr__(self) -> str:
-        return repr(self.inner)
+        return repr(self._used_inner)
 
 
 def in_a_thread(callback: Callable[[Any], object] | None, subject: object) -> Callable[[object], object] | None:

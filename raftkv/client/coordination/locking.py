@@ -18,7 +18,7 @@ from raftkv.client.coordination.contender_sync import Contender
 from raftkv.client.coordination.direct_hold import DirectHold
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.lease_validity import RENEWALS_PER_TTL
-from raftkv.client.coordination.leasing import RELEASE_S, AsyncLease, checked_wait
+from raftkv.client.coordination.leasing import RELEASE_S, LeaseKeeper, checked_wait, not_a_lease
 from raftkv.client.coordination.leasing_sync import Lease, in_a_thread
 from raftkv.client.coordination.local_mutex import Caller, this_task
 from raftkv.client.coordination.loop_tasks import EngineProvider, attempt_s
@@ -31,8 +31,8 @@ from raftkv.errors import ConfigError, Outcome, StillTaken
 NO_ANSWER: Final = "no server answered the request for the lock"
 
 
-class AsyncLock(AsyncContender):
-    """A lock. Create it with `AsyncClient.lock`."""
+class LockContender(AsyncContender):
+    """A lock on the client's event loop. `Lock` and `AsyncLock` wrap it."""
 
     NEVER_OURS = "the lock is not held: enter it, or acquire it"
 
@@ -44,8 +44,8 @@ class AsyncLock(AsyncContender):
         *,
         timeout: float,
         wait: Duration | None,
-        lease: AsyncLease | None = None,
-        on_lost: Callable[[AsyncLock], object] | None = None,
+        lease: LeaseKeeper | None = None,
+        on_lost: Callable[[LockContender], object] | None = None,
         queue: KeyQueue | None = None,
         renewals_per_ttl: int = RENEWALS_PER_TTL,
     ) -> None:
@@ -117,7 +117,7 @@ class AsyncLock(AsyncContender):
         return f"<raftkv lock {self.name!r}{' (held)' if self.is_held else ''}>"
 
 
-class _ThreadsLock(AsyncLock):
+class _ThreadsLock(LockContender):
     """The state of a blocking lock. Its threads use a `DirectHold`, until anything needs the event loop. The object then
     moves there for good.
     """
@@ -223,7 +223,7 @@ class _ThreadsLock(AsyncLock):
         direct = self._continue(caller)
         return await super().acquire_for(caller, blocking, timeout, spent_s if direct is None else direct.spent_s)
 
-    def _enter(self, lease: AsyncLease, value: bytes) -> Awaitable[tuple[QueueEntry, bytes]]:
+    def _enter(self, lease: LeaseKeeper, value: bytes) -> Awaitable[tuple[QueueEntry, bytes]]:
         direct, self._unfinished = self._unfinished, None
         if direct is not None and direct.lease is lease:
             return direct.entered()
@@ -265,7 +265,9 @@ class Lock(Contender[_ThreadsLock]):
         queue: KeyQueue | None = None,
         renewals_per_ttl: int = RENEWALS_PER_TTL,
     ) -> None:
-        lends = None if lease is None else lease.inner
+        if lease is not None and not isinstance(lease, Lease):
+            raise not_a_lease(lease)
+        lends = None if lease is None else lease._used_inner
         told = in_a_thread(on_lost, self)
         inner = _ThreadsLock(
             runner,
@@ -280,7 +282,7 @@ class Lock(Contender[_ThreadsLock]):
         )
         super().__init__(runner, inner)
 
-    is_held: Final[bool] = forwarded_property(AsyncLock.is_held)
+    is_held: Final[bool] = forwarded_property(LockContender.is_held)
 
     def acquire(self, blocking: bool | None = None, timeout: Duration | None = None) -> bool:
         """Wait until this thread, or with asyncio this task, holds the lock.
@@ -319,7 +321,7 @@ class Lock(Contender[_ThreadsLock]):
         wait = self._inner.wait_s(blocking, timeout)
         return self._wait_in_queue(acquire, wait, lambda: self._inner.acquire_directly(caller, wait, block))
 
-    @with_docstring_of(AsyncLock.release)
+    @with_docstring_of(LockContender.release)
     def release(self, *, timeout: Duration | None = None) -> None:
         seconds = self._inner.seconds(timeout)
         if not self._inner.release_directly(seconds):

@@ -17,7 +17,7 @@ from typing import Final, Self
 from raftkv.client import calls
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.coordination.key_queue import watch_from
-from raftkv.client.coordination.leasing import REPORTED_GONE, AsyncLease, checked_ttl
+from raftkv.client.coordination.leasing import REPORTED_GONE, LeaseKeeper, checked_ttl
 from raftkv.client.coordination.loop_tasks import PAUSE_S, EngineProvider, end_block, log, perform_with_retries
 from raftkv.client.limits import checked_timeout, timeout_until
 from raftkv.client.threads.blocks import if_interrupted, interrupt_safe_exit
@@ -43,7 +43,7 @@ class Presence:
         self._value = to_bytes(value, "value")
         self._is_outdated = False
         """Whether the key might still have the value from before the last `update`."""
-        self._new_lease = partial(AsyncLease, engine_provider, checked_ttl(ttl), timeout=timeout, revoke_on_close=True)
+        self._new_lease = partial(LeaseKeeper, engine_provider, checked_ttl(ttl), timeout=timeout, revoke_on_close=True)
         self._lease = self._new_lease()
         self._own_leases: set[int] = set()
         """The leases to which the key might be attached. After an outage, the store still has the lost one."""
@@ -95,7 +95,7 @@ class Presence:
     async def _put_if(self, condition: Condition, lease_id: int, timeout: float) -> None:
         value = self._value
         txn = TxnBuilder().when(condition).then(OPERATIONS.put(self._key, value, lease=lease_id))
-        if await perform_with_retries(self._engine_provider, lambda: calls.txn(txn.request), timeout):
+        if await perform_with_retries(self._engine_provider, lambda: calls.txn(txn._request), timeout):
             self._is_outdated = value is not self._value
 
     async def stop(self) -> None:
@@ -209,7 +209,7 @@ class AsyncRegistration:
 class Registration:
     """A key that is present while a block runs. Create it with `Client.register`."""
 
-    client: object = None
+    _client: object = None
     """Reference to the client, which keeps the client open while this object exists."""
 
     def __init__(self, runner: Runner, presence: Presence) -> None:

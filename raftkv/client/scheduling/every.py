@@ -40,7 +40,8 @@ from zoneinfo import ZoneInfo
 from raftkv.client import calls
 from raftkv.client.cancelling import is_cancelled
 from raftkv.client.closing import AsyncClosing, Closing
-from raftkv.client.coordination.leasing import AsyncLease, AsyncLost, checked_ttl
+from raftkv.client.coordination.asyncio_wrappers import AsyncLease
+from raftkv.client.coordination.leasing import AsyncLost, checked_ttl
 from raftkv.client.coordination.leasing_sync import Lease, LeaseLostEvent
 from raftkv.client.coordination.loop_tasks import perform_with_retries
 from raftkv.client.scheduling import registry
@@ -110,11 +111,11 @@ class TakenRun:
     """
 
     def __init__(self, schedule: PeriodicJob, term: Any, state: RunState, revision: int) -> None:
-        self.id = schedule.id_of(state)
+        self.id = schedule._id_of(state)
         self.at = datetime.fromtimestamp(state.at, UTC)
         self.attempt = state.attempt
         self.lost = term.lost
-        self.is_done = False
+        self._is_done = False
         self._schedule = schedule
         self._term = term
         self._state = state
@@ -139,13 +140,13 @@ class TakenRun:
         """
         self._term.require()
 
-    async def finish(self, writes: tuple[TxnOperation, ...]) -> None:
+    async def _finish(self, writes: tuple[TxnOperation, ...]) -> None:
         """See `AsyncRun.done`."""
-        if self.is_done and writes:
+        if self._is_done and writes:
             raise RuntimeError(f"{self!r} is done already: nothing was written")
         done = replace(self._state, is_done=True, succeeded_at=0, failing_since=0)
-        await self._schedule.write_done(self._term, self._revision, done, writes)
-        self.is_done = True
+        await self._schedule._write_done(self._term, self._revision, done, writes)
+        self._is_done = True
 
     def __repr__(self) -> str:
         return f"<raftkv run {self.id}, attempt {self.attempt}>"
@@ -166,7 +167,7 @@ class AsyncRun(TakenRun):
             FailedPrecondition: a counter of `kv.op.increment` would fall below its `least` value. Nothing was written.
             RequestError: the request was refused, or the schedule was closed while this call waited through an outage.
         """
-        await self.finish(writes)
+        await self._finish(writes)
 
 
 class Run(TakenRun):
@@ -227,7 +228,7 @@ class PeriodicJob:
         self._lease: Any = None
         self._pause_s = PAUSE_MIN_S
         self._finishing: set[object] = set()
-        """The calls of `write_done` in progress. This process does not resign before they have ended."""
+        """The calls of `_write_done` in progress. This process does not resign before they have ended."""
         self._was_cut_off = False
         """Whether this process has lost contact with the store since it last took over."""
         self._unconfirmed: RunState | None = None
@@ -235,7 +236,7 @@ class PeriodicJob:
         self._is_closed = False
         self._is_running = False
         self._pid = os.getpid()
-        schedules, key = client.sender.schedules, name or registry.DEFAULT_PREFIX + self._registration.function
+        schedules, key = client._sender.schedules, name or registry.DEFAULT_PREFIX + self._registration.function
         other = schedules.get(key)
         if isinstance(other, PeriodicJob) and not other.is_closed():
             raise ConfigError(f"this client has a schedule {other.name!r} already; pass another name=")
@@ -253,16 +254,16 @@ class PeriodicJob:
         """Whether this process could call the job now."""
         return True
 
-    def id_of(self, state: RunState) -> str:
+    def _id_of(self, state: RunState) -> str:
         """Return the ID of a run. It includes the namespace, because other systems receive the IDs of all."""
-        return f"{self._client.sender.access.namespace or ''}{self.name}@{time_text(state.at)}"
+        return f"{self._client._sender.access.namespace or ''}{self.name}@{time_text(state.at)}"
 
     def is_closed(self) -> bool:
         """Whether the job must no longer be called. In a forked child, the parent's schedules are closed."""
         return self._is_closed or os.getpid() != self._pid
 
-    async def write_done(self, term: Any, known: int, state: RunState, writes: tuple[TxnOperation, ...]) -> None:
-        """Like `write`, but wait through an outage. If the lease runs out during this wait, the run has still ended in
+    async def _write_done(self, term: Any, known: int, state: RunState, writes: tuple[TxnOperation, ...]) -> None:
+        """Like `_write`, but wait through an outage. If the lease runs out during this wait, the run has still ended in
         time, and counts unless another leader has changed the state.
         """
         left_s = 0.0 if term.lost.is_set() else self._lease.remaining()
@@ -270,19 +271,19 @@ class PeriodicJob:
 
         async def send() -> None:
             try:
-                await self.write(term, known, state, writes)
+                await self._write(term, known, state, writes)
             except LeaseLost:
                 if time.monotonic() < expires_at:
                     raise
-                await self.write(term, known, state, writes, is_fenced=False)
+                await self._write(term, known, state, writes, is_fenced=False)
 
         self._finishing.add(send)
         try:
-            await retried_through_outage(send, self._client.sender, self, gives_up=self.is_closed)
+            await retried_through_outage(send, self._client._sender, self, gives_up=self.is_closed)
         finally:
             self._finishing.discard(send)
 
-    async def write(
+    async def _write(
         self, term: Any, known: int, state: RunState, writes: tuple[TxnOperation, ...] = (), *, is_fenced: bool = True
     ) -> int:
         """Store the state of the schedule, if this process still leads and the stored state has not changed since the
@@ -293,18 +294,18 @@ class PeriodicJob:
             RequestError: no server has answered in time.
         """
         put = rpc_pb2.PutRequest(key=self.name.encode(), value=bytes(state))
-        txn = TxnBuilder(self._client.sender.engine_provider.namespace)
+        txn = TxnBuilder(self._client._sender.engine_provider.namespace)
         txn.when(*([term.fence] if is_fenced else []), KeyReference(self.name).mod_revision == known)
         txn.then(TxnOperation(rpc_pb2.RequestOp(request_put=put)), *writes)
         txn.otherwise(OPERATIONS.get(self.name), OPERATIONS.get(term.key))
-        txn.request.usesReserve = state.is_done  # A full store delays the next run, but lets this one end.
-        sender = self._client.sender
+        txn._request.usesReserve = state.is_done  # A full store delays the next run, but lets this one end.
+        sender = self._client._sender
 
         async def send() -> TxnResult:
-            if txn.counters or txn.expiring:
+            if txn._counters or txn._expiring:
                 return await commit(sender, txn, None)
             return await sender.run(
-                lambda _: perform_with_retries(sender.engine_provider, lambda: calls.txn(txn.request), sender.timeout)
+                lambda _: perform_with_retries(sender.engine_provider, lambda: calls.txn(txn._request), sender.timeout)
             )
 
         done = await retried_while_busy(send, timeout=sender.timeout, sender=sender)
@@ -344,7 +345,7 @@ class PeriodicJob:
             log.error(
                 "%r does not run: its user needs read and write access to %s. Grant it, pass another name=, or connect "
                 "with the user's prefix as namespace= (%s)",
-                *(self, prefix_text(self.name.encode(), self._client.sender.access), error.message),
+                *(self, prefix_text(self.name.encode(), self._client._sender.access), error.message),
             )
 
     async def _lead(self) -> None:
@@ -380,7 +381,7 @@ class PeriodicJob:
         """Decide the schedule's name, and register this process. With `term`, it replaces any other process."""
         if not self._may_register:
             return
-        sender = self._client.sender
+        sender = self._client._sender
         try:
             if not self._is_name_settled:
                 self.name = await registry.claim_name(sender, self.name, own, registry.qualname_of(self._job))
@@ -389,7 +390,7 @@ class PeriodicJob:
                 await registry.register(sender, self.name, own)
             else:
                 put = OPERATIONS.put(registry.PREFIX + self.name, bytes(own))
-                await sender.send(calls.txn(TxnBuilder().when(term.fence).then(put).request), None)
+                await sender.send(calls.txn(TxnBuilder().when(term.fence).then(put)._request), None)
         except PermissionDenied:
             await sender.send(calls.get(self.name), None)  # If the schedule itself is refused, report that instead.
             self._may_register = False
@@ -402,7 +403,7 @@ class PeriodicJob:
     async def _wait_for_report(self, end: float) -> None:
         """After an outage, give the previous leader until the time `end` to record its run as done; see `REPORT_S`."""
         while time.monotonic() < end and not self.is_closed():
-            item = await self._client.sender.send(calls.get(self.name), None)
+            item = await self._client._sender.send(calls.get(self.name), None)
             if item is None or RunState.parse(item.value).is_done:
                 break
             await self._pause(PAUSE_MIN_S)
@@ -410,21 +411,21 @@ class PeriodicJob:
 
     async def _take_over(self, term: Any) -> None:
         """Store the times of this leader, if the schedule has had others or does not name them."""
-        send, times = self._client.sender.send, self._registration.times
+        send, times = self._client._sender.send, self._registration.times
         item = await send(calls.get(self.name), None)
         if item is None or (last := RunState.parse(item.value)).times == times:
             return
         record = await send(calls.get(registry.PREFIX + self.name), None) if self._may_register else None
         previous = registry.Registration.parse(record)
         state = last.led_with(times, time.time(), registered=previous.times if previous else "")
-        await self.write(term, item.mod_revision, state)
+        await self._write(term, item.mod_revision, state)
 
     async def _next(self, term: Any) -> None:
         """Wait for the next run, and execute it."""
-        item = await self._client.sender.send(calls.get(self.name), None)
+        item = await self._client._sender.send(calls.get(self.name), None)
         times = self._registration.times
         if item is None:
-            await self.write(term, 0, RunState(int(time.time()), 0, True, 0, times))
+            await self._write(term, 0, RunState(int(time.time()), 0, True, 0, times))
             return
         known, last = item.mod_revision, RunState.parse(item.value)
         if last.is_done:
@@ -436,7 +437,7 @@ class PeriodicJob:
             await self._execute(replace(last, attempt=last.attempt + 1, token=term.fencing_token), known, term)
         else:
             log.error("%r gives up the run of %s after attempt %d", self, time_text(last.at), last.attempt)
-            await self.write(term, known, replace(last, is_done=True, failing_since=last.failing_since or last.at))
+            await self._write(term, known, replace(last, is_done=True, failing_since=last.failing_since or last.at))
 
     async def _wait_for_period(self, last: int, term: Any) -> int:
         """Wait until the next period begins, and return the time of its beginning."""
@@ -454,12 +455,12 @@ class PeriodicJob:
             if self._is_closed:
                 return
             self._unconfirmed = state
-            revision = await self.write(term, known, state)
+            revision = await self._write(term, known, state)
             self._unconfirmed = None
             try:
                 run = await self._call_accompanied(state, term, revision)
-                if not run.is_done and os.getpid() == self._pid:
-                    await run.finish(())
+                if not run._is_done and os.getpid() == self._pid:
+                    await run._finish(())
             except TimeLimitExceeded:
                 log.error(
                     "%r has exceeded its time limit of %g s in attempt %d of the run of %s, so this process resigns",
@@ -479,7 +480,7 @@ class PeriodicJob:
         """Call the job, while a `RunInProgress` monitors it. An orderly stop, such as Ctrl-C, uses no attempt."""
         refund = self._refund(state, revision) if self._repeats else None
         period_s = self._periods.after(state.at) - state.at
-        progress = RunInProgress(self._client.sender, self.id_of(state), period_s, refund)
+        progress = RunInProgress(self._client._sender, self._id_of(state), period_s, refund)
         await progress.begin()
         is_interrupted = False
         try:
@@ -494,10 +495,10 @@ class PeriodicJob:
         """Create a transaction that undoes the count of the attempt begun at `revision`, if the state is unchanged."""
         put = rpc_pb2.PutRequest(key=self.name.encode(), value=bytes(replace(state, attempt=state.attempt - 1)))
         txn = TxnBuilder().when(KeyReference(self.name).mod_revision == revision)
-        return txn.then(TxnOperation(rpc_pb2.RequestOp(request_put=put))).request
+        return txn.then(TxnOperation(rpc_pb2.RequestOp(request_put=put)))._request
 
     async def _pause(self, seconds: float) -> None:
-        await self._client.sender.run(lambda _: asyncio.sleep(seconds))
+        await self._client._sender.run(lambda _: asyncio.sleep(seconds))
 
     async def _end(self) -> None:
         """Start no new run, and let another process lead the schedule."""
@@ -516,22 +517,22 @@ class AsyncSchedule(PeriodicJob, AsyncClosing):
 
     def __init__(self, client: LockingClient, period: Period, job: Callable[[AsyncRun], Any], **options: Any) -> None:
         super().__init__(client, period, job, **options)
-        self._task = client.sender.engine_provider.current_engine().spawn(self._run())
+        self._task = client._sender.engine_provider.current_engine().spawn(self._run())
 
-    async def write_done(self, term: Any, known: int, state: RunState, writes: tuple[TxnOperation, ...]) -> None:
+    async def _write_done(self, term: Any, known: int, state: RunState, writes: tuple[TxnOperation, ...]) -> None:
         """The write continues if the job is cancelled meanwhile, at its time limit or at the end of the lease."""
-        writing = asyncio.ensure_future(super().write_done(term, known, state, writes))
+        writing = asyncio.ensure_future(super()._write_done(term, known, state, writes))
         writing.add_done_callback(mark_error_retrieved)
         await shielded(writing)
 
     def _new_lease(self) -> AsyncLease:
-        sender = self._client.sender
+        sender = self._client._sender
         return AsyncLease(sender.engine_provider, self._ttl, timeout=sender.timeout, revoke_on_close=True)
 
     async def _call(self, run: RunState, term: Any, revision: int) -> TakenRun:
         taken = AsyncRun(self, term, run, revision)
         limit = asyncio.timeout(self._time_limit_s)
-        async with CancelledWhenLost(term.ownership):
+        async with CancelledWhenLost(term._inner.ownership):
             try:
                 async with limit:
                     result = await settled(self._call_on_loop(taken))
@@ -545,7 +546,7 @@ class AsyncSchedule(PeriodicJob, AsyncClosing):
                 # Nobody has cancelled this task, so the job has awaited another task that was cancelled. Without this
                 # conversion, the exception would end the schedule without a message.
                 raise RuntimeError("the job has awaited a cancelled task") from error
-        if not taken.is_done:
+        if not taken._is_done:
             check_result(result, may_be_awaitable=True)
         return taken
 
@@ -577,19 +578,19 @@ class Schedule(PeriodicJob, Closing):
     def __init__(self, client: LockingClient, period: Period, job: Callable[[Run], Any], **options: Any) -> None:
         if inspect.iscoroutinefunction(job):
             raise ConfigError(f"{job!r} is asynchronous, and needs a client from raftkv.aio.connect")
-        assert isinstance(client.sender, BlockingSender), f"{client.sender!r} does not block"
+        assert isinstance(client._sender, BlockingSender), f"{client._sender!r} does not block"
         if forks_without_hooks():
             raise ConfigError(f"a schedule {UWSGI_ADVICE}")
-        if client.sender.runner.is_closed:
+        if client._sender.runner.is_closed:
             raise closed_error()
         super().__init__(client, period, job, **options)
-        self._runner = client.sender.runner
+        self._runner = client._sender.runner
         self._job_threads = JobThreads(f"raftkv run of {self.name}")
         self._thread = threading.Thread(target=lambda: finished(self._run()), name=f"raftkv {self.name}", daemon=True)
         self._thread.start()
 
     def _new_lease(self) -> Lease:
-        sender = self._client.sender
+        sender = self._client._sender
         assert isinstance(sender, BlockingSender), f"{sender!r} does not block"
         return Lease(sender.runner, self._ttl, timeout=sender.timeout, revoke_on_close=True)
 
@@ -610,7 +611,7 @@ class Schedule(PeriodicJob, Closing):
                 result = self._job(taken)
         except (SystemExit, asyncio.CancelledError) as error:  # On a thread, these would end only the schedule.
             raise RuntimeError(f"the job has raised {error!r}") from error
-        if not taken.is_done:
+        if not taken._is_done:
             check_result(result, may_be_awaitable=False)
 
     @with_docstring_of(AsyncSchedule.close)

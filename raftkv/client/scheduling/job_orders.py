@@ -21,7 +21,7 @@ from typing import Final
 
 from raftkv.client import calls
 from raftkv.client.coordination import lease_calls
-from raftkv.client.coordination.leasing import AsyncLease
+from raftkv.client.coordination.leasing import LeaseKeeper
 from raftkv.client.coordination.loop_tasks import PAUSE_S
 from raftkv.client.operation import Kind, Operation
 from raftkv.client.scheduling.attempts import AttemptRules, is_outage, log, retried_while_busy
@@ -59,7 +59,7 @@ class Order:
     """
 
     request: store_pb2.ClaimRequest
-    lease: AsyncLease
+    lease: LeaseKeeper
     rules: AttemptRules
     ready: deque[Claim]
     is_in_flight: bool = True
@@ -140,7 +140,7 @@ class JobOrders:
         else:
             self.free_count, self.due_ns, self._is_refused = seen.free_count, seen.due_ns, False
 
-    def make(self, worker: Worker, lease: AsyncLease, *, count: int, ahead: int, ends: Claim | None = None) -> Order:
+    def make(self, worker: Worker, lease: LeaseKeeper, *, count: int, ahead: int, ends: Claim | None = None) -> Order:
         """Return an order, which also finishes the job of the claim `ends`."""
         request = store_pb2.ClaimRequest(
             prefix=self._store.prefix, lease=lease.id, token=self._requests.new_token(), count=count, ahead=ahead

@@ -49,7 +49,7 @@ class Jobs:
     def __init__(self, client: SendingClient, name: Key, ttl: Duration, rules: AttemptRules = DEFAULT_RULES) -> None:
         self._client = client
         self._store = JobStore(name)
-        self._taker = Taker(client.sender, self._store, Worker(client.sender, rules, checked_ttl(ttl)))
+        self._taker = Taker(client._sender, self._store, Worker(client._sender, rules, checked_ttl(ttl)))
 
     def adding(
         self, value: Value, *, id: str | None = None, delay: Duration | None = None, at: datetime | None = None
@@ -58,7 +58,7 @@ class Jobs:
         due_ns = _due_ns(delay, at)
         request = self._store.add(new_key(id, due_ns), to_bytes(value, "value"), due_ns)
         op = request.success[0] if len(request.success) == 1 else rpc_pb2.RequestOp(request_txn=request)
-        return TxnOperation(op, None, self._client.sender.engine_provider.namespace)
+        return TxnOperation(op, None, self._client._sender.engine_provider.namespace)
 
     def stop(self) -> None:
         """End every `for job in queue` over this object: at once if it waits, and otherwise after its current job.
@@ -77,7 +77,7 @@ class Jobs:
             while ready_count := await self._count_ready(returned):
                 for _ in range(ready_count):
                     if (taken := await self._taker.take(wait_s)) is None:
-                        wait_s = min(2 * wait_s, self._client.sender.timeout)
+                        wait_s = min(2 * wait_s, self._client._sender.timeout)
                         break
                     job = delivered(kind, self, taken)
                     if job.id in returned:
@@ -104,7 +104,7 @@ class Jobs:
 
     async def _add(self, key: bytes, value: Value, due_ns: int, timeout: Duration | None) -> bool:
         """Add a job with this KEY, and return whether its ID was free."""
-        sender, store, job_id = self._client.sender, self._store, id_of(key)
+        sender, store, job_id = self._client._sender, self._store, id_of(key)
         if job_id == key and not due_ns:
             is_added, revision = True, (await sender.send(calls.put(store.jobs + key, value), timeout)).revision
         else:
@@ -117,7 +117,7 @@ class Jobs:
         return is_added
 
     def _reader(self, timeout: Duration | None) -> JobReader:
-        return JobReader(self._client.sender, self._store, self._client.sender.seconds(timeout))
+        return JobReader(self._client._sender, self._store, self._client._sender.seconds(timeout))
 
     __reduce__ = refuse_pickling
 
@@ -170,7 +170,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         if isinstance(values, str | bytes | bytearray | Mapping):
             raise TypeError(f"values is a {type(values).__name__}; it must be an iterable of values, such as a list")
         parts = _chunks(self._store, values, _due_ns(delay, at))
-        return await store_chunks(self._client.sender, parts, progress, None, timeout)
+        return await store_chunks(self._client._sender, parts, progress, None, timeout)
 
     async def create(
         self,
@@ -214,7 +214,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
             DeadlineExceeded: the job has not ended in time. It stays in the queue.
             Unserved: the time has ended during an outage, so the job's state is unknown. Also a `DeadlineExceeded`.
         """
-        await JobEnd(self._client.sender, self._store, job_id).wait(timeout)
+        await JobEnd(self._client._sender, self._store, job_id).wait(timeout)
 
     async def drain(self, function: Callable[[AsyncJob], object]) -> int:
         """Run the jobs that are ready, one after the other on the calling thread or task, and return their number. Use
@@ -269,7 +269,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         """Return a failed job to the queue, with all its attempts. Returns False if no failed job has this ID, or if an
         unfinished job has it too.
         """
-        return await retry_job(self._client.sender, self._store, job_id, self._client.sender.seconds(timeout))
+        return await retry_job(self._client._sender, self._store, job_id, self._client._sender.seconds(timeout))
 
     async def delete(self, job_id: str, *, state: JobState | None = None, timeout: Duration | None = None) -> bool:
         """Delete the job that `find` returns, and return False if there is none. If the job is running, its worker gets
@@ -278,7 +278,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         reader = self._reader(timeout)
         while (found := await reader.find(job_id, state)) is not None:
             job, notes = found
-            if (await self._client.sender.send(calls.txn(self._store.delete(job, notes.due_ns)), timeout)).succeeded:
+            if (await self._client._sender.send(calls.txn(self._store.delete(job, notes.due_ns)), timeout)).succeeded:
                 return True
         return False
 
@@ -363,9 +363,9 @@ def taker_like(queue: object, client: SendingClient) -> Taker:
     """Return a new worker with the settings of a queue, or raise ConfigError unless that is a queue of `client`."""
     if not isinstance(queue, Jobs):
         raise ConfigError(f"queues() takes the results of queue(), one argument for each, not {queue!r}")
-    if queue._client.sender is not client.sender:
+    if queue._client._sender is not client._sender:
         raise ConfigError(f"{queue!r} belongs to another client; create all queues with this one")
-    return Taker(client.sender, queue._store, queue._taker.worker.another())
+    return Taker(client._sender, queue._store, queue._taker.worker.another())
 
 
 def _chunks(store: JobStore, values: Iterable[Value], due_ns: int) -> Iterator[Chunk]:

@@ -198,15 +198,15 @@ class JobSearch:
     async def _follow(self, events: AsyncWatch) -> None:
         """Update the free jobs from the watch. If its events are not enough for this, end the watch."""
         left_s = min(self._due_ns - time.time_ns(), LOOKAHEAD_NS) / 1e9
-        is_current = left_s > 0 and self._apply(events.buffered())
+        is_current = left_s > 0 and self._apply(events._buffered())
         if is_current and not self._free:
             try:
-                is_current = self._apply([await events.next(timeout=left_s), *events.buffered()])
+                is_current = self._apply([await events.next(timeout=left_s), *events._buffered()])
             except (Compacted, DeadlineExceeded):
                 is_current = False
         if is_current and self._free and self._hesitation_s:
             await asyncio.sleep(self._hesitation_s * random.uniform(1, 2))
-            is_current = self._apply(events.buffered())
+            is_current = self._apply(events._buffered())
         if not is_current or len(self._free) > PAGE:
             await self.stop_watching()
 

@@ -367,7 +367,7 @@ class JobStore:
         Without `claim`, the condition is that no worker has claimed the job since.
         """
         taken = self.taken + job.key
-        request = builder.request
+        request = builder._request
         request.usesReserve = True
         request.compare.extend([_unchanged(job.item), _missing(taken)] if claim is None else _held(claim))
         for deletion in self._free_id(job.key):

@@ -72,7 +72,7 @@ class TakenJob:
         self.attempt = claim.job.attempts
         self.is_last_attempt = claim.is_last
         self.item = claim.job.item
-        self._sender = taker.sender
+        self._sender = taker._sender
         self._store = taker.store
         self._worker = taker.worker
         self._claim = claim

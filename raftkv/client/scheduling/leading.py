@@ -12,7 +12,8 @@ from contextlib import AsyncContextDecorator, AsyncExitStack, contextmanager
 from typing import Any
 
 from raftkv.client.calls import Value
-from raftkv.client.coordination.electing import AsyncElection, Election
+from raftkv.client.coordination.asyncio_wrappers import AsyncElection
+from raftkv.client.coordination.electing import Election
 from raftkv.client.coordination.ownership import Ownership
 from raftkv.client.coordination.signatures import this_process as this_process
 from raftkv.client.scheduling.attempts import log
@@ -63,7 +64,7 @@ class AsyncLeading(AsyncContextDecorator):
         async with AsyncExitStack() as stack:
             election = await stack.enter_async_context(self._election)
             await _elected(election, self._value, self._timeout)
-            await stack.enter_async_context(CancelledWhenLost(election.ownership))
+            await stack.enter_async_context(CancelledWhenLost(election._inner.ownership))
             self._stack = stack.pop_all()
         return election
 

@@ -28,7 +28,7 @@ class QueueOrder(JobSource):
     """Takes the jobs of several queues for one worker, with a `Taker` of its own for each."""
 
     def __init__(self, takers: Sequence[Taker]) -> None:
-        super().__init__(takers[0].sender, ", ".join(taker.names for taker in takers))
+        super().__init__(takers[0]._sender, ", ".join(taker.names for taker in takers))
         self._takers = takers
         for taker in takers[1:]:
             taker.worker.claims_ahead = False
@@ -50,7 +50,7 @@ class QueueOrder(JobSource):
         try:
             if (claim := first.worker.begin_next(liveness_token)) is not None:
                 return Taken(first, claim, liveness_token)
-            return await self.sender.run(
+            return await self._sender.run(
                 lambda _: self._take_on_loop(liveness_token, timeout, is_for_statement), timeout
             )
         except BaseException as error:

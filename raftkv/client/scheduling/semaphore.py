@@ -11,9 +11,10 @@ from types import TracebackType
 from typing import Generic, TypeVar
 
 from raftkv.client.calls import Key
+from raftkv.client.coordination.asyncio_wrappers import AsyncLock
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.local_mutex import Caller, running_task, this_task
-from raftkv.client.coordination.locking import AsyncLock, Lock
+from raftkv.client.coordination.locking import Lock
 from raftkv.client.coordination.loop_tasks import CLEANUP_S, EngineProvider, perform_with_retries
 from raftkv.client.coordination.signatures import sign
 from raftkv.client.operation import RANGE, Operation

@@ -37,14 +37,14 @@ class JobSource:
     """One queue or several, from which a worker takes jobs."""
 
     def __init__(self, sender: Sender, names: str) -> None:
-        self.sender = sender
+        self._sender = sender
         self.names = names
 
     async def get(self, timeout: Duration | None) -> Taken:
         """See `AsyncJobQueue.get`."""
         wait_s = checked_wait(timeout)
         taken = None if wait_s == 0 else await self.take(wait_s)
-        taken = taken or await self.take_if_ready(final_read_s(self.sender, wait_s))
+        taken = taken or await self.take_if_ready(final_read_s(self._sender, wait_s))
         if taken is None:
             raise not_in_time(f"no job in {self.names}", timeout)
         return taken
@@ -80,7 +80,7 @@ class Taker(JobSource):
             return None
         liveness_token = LivenessToken()
         try:
-            claim = worker.begin_next(liveness_token) or await self.sender.run(
+            claim = worker.begin_next(liveness_token) or await self._sender.run(
                 lambda _: self.on_loop().take(
                     worker, liveness_token, timeout, is_for_statement=is_for_statement, wait_mode=wait_mode
                 ),
@@ -95,7 +95,7 @@ class Taker(JobSource):
     async def take_if_ready(self, limit_s: float) -> Taken | None:
         end = time.monotonic() + limit_s
         with reading_of(self.store):
-            if not self.worker.ready and not await JobReader(self.sender, self.store, limit_s).has_waiting():
+            if not self.worker.ready and not await JobReader(self._sender, self.store, limit_s).has_waiting():
                 return None
         taken = await self.take(max(0.0, end - time.monotonic()), wait_mode=WaitMode.NONE)
         if taken is None and time.monotonic() >= end:
@@ -105,11 +105,11 @@ class Taker(JobSource):
     async def await_claims_if_interrupted(self, error: BaseException) -> None:
         """If a call was interrupted, wait briefly for the claims that are in flight for it."""
         if self.dispatcher is not None and isinstance(error, asyncio.CancelledError | KeyboardInterrupt | SystemExit):
-            await self.dispatcher.settle(self.sender)
+            await self.dispatcher.settle(self._sender)
 
     def on_loop(self) -> Dispatcher:
         """Return the client's dispatcher for this queue. Call this method on the client's event loop."""
-        sender, name = self.sender, self.store.name
+        sender, name = self._sender, self.store.name
         # A forked child finds none of its parent's dispatchers.
         self.dispatcher = sender.dispatchers.get(name) or sender.dispatchers.setdefault(
             name, Dispatcher(sender, self.store)

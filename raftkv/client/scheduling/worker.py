@@ -22,7 +22,7 @@ from collections import deque
 from dataclasses import replace
 from typing import Final
 
-from raftkv.client.coordination.leasing import AsyncLease
+from raftkv.client.coordination.leasing import LeaseKeeper
 from raftkv.client.scheduling.attempts import REPORT_S, AttemptRules, retried_while_busy
 from raftkv.client.scheduling.claims import Bid, Claim, LivenessToken
 from raftkv.client.scheduling.job_store import Notes, StoredJob
@@ -65,7 +65,7 @@ class Worker:
         self._ordered_ahead_max = 0
         self._sender = sender
         self._ttl = ttl
-        self._granting: asyncio.Future[AsyncLease] | None = None
+        self._granting: asyncio.Future[LeaseKeeper] | None = None
 
     def another(self) -> Worker:
         """Return a worker with the same settings, and a lease of its own."""
@@ -117,7 +117,7 @@ class Worker:
         """Return whether not to take a job yet, because its worker might still record it as done."""
         return job.notes.has_died and time.monotonic() < max(self._repeats_from, outage_ended_at + REPORT_S)
 
-    def valid_lease(self) -> AsyncLease | None:
+    def valid_lease(self) -> LeaseKeeper | None:
         lease = self._granted()
         return None if lease is None or lease.validity.is_over else lease
 
@@ -130,8 +130,8 @@ class Worker:
             weakref.ref(self),
         )
 
-        def new_lease() -> AsyncLease:
-            lease = AsyncLease(engine_provider, ttl, timeout=timeout, revoke_on_close=True)
+        def new_lease() -> LeaseKeeper:
+            lease = LeaseKeeper(engine_provider, ttl, timeout=timeout, revoke_on_close=True)
             lease.only_user = worker
             return lease
 
@@ -143,7 +143,7 @@ class Worker:
             self._repeats_from = time.monotonic() + REPORT_S
         self._has_had_lease = True
 
-    def _granted(self) -> AsyncLease | None:
+    def _granted(self) -> LeaseKeeper | None:
         granting = self._granting
         if granting is None or not granting.done() or granting.cancelled() or granting.exception() is not None:
             return None
@@ -156,7 +156,7 @@ def signed(notes: Notes, attempts_used: int, rules: AttemptRules) -> Notes:
 
 
 def bid_for(
-    job: StoredJob, token: bytes, lease: AsyncLease, rules: AttemptRules, ready: deque[Claim], *, is_ahead: bool
+    job: StoredJob, token: bytes, lease: LeaseKeeper, rules: AttemptRules, ready: deque[Claim], *, is_ahead: bool
 ) -> Bid:
     is_alone = runs_alone(job, rules)
     if (notes := signed(job.notes, job.attempts_used, rules)) is not job.notes:

@@ -23,7 +23,7 @@ def blocking(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> C
     """Run a coroutine method in the calling thread. Its object must send its requests through a `BlockingSender`."""
 
     def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return finished(_begun(method, self, *args, **kwargs))
+        return finished(_begun(self, method, self, *args, **kwargs))
 
     update_wrapper(call, method)
     return with_docstring_of(method)(call)
@@ -34,7 +34,7 @@ def on_loop(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Ca
 
     def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
         timeout: Any = kwargs.get("timeout")
-        result: T = self._runner.run(lambda _: _begun(method, self._inner, *args, **kwargs), timeout)
+        result: T = self._runner.run(lambda _: _begun(self, method, self._inner, *args, **kwargs), timeout)
         return result
 
     update_wrapper(call, method)
@@ -83,8 +83,10 @@ async def settled(result: Any) -> Any:
     return await result if inspect.isawaitable(result) else result
 
 
-def _begun(method: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
+def _begun(subject: object, method: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
     try:
         return method(*args, **kwargs)
     except TypeError as error:  # Wrong arguments. The text must name the blocking class.
-        raise TypeError(str(error).replace("Async", "", 1)) from None
+        raise TypeError(
+            str(error).replace(method.__qualname__, f"{type(subject).__name__}.{method.__name__}", 1)
+        ) from None

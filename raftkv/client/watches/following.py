@@ -99,7 +99,7 @@ class AsyncFollow(AsyncFeed[WatchBatch]):
             if self._closed:
                 raise Cancelled("the follow is closed")
             try:
-                revision, items = await self._client.sender.run(
+                revision, items = await self._client._sender.run(
                     lambda engine: self._reading.wait(engine, state.read_at, left_s()), timeout
                 )
                 break

@@ -69,7 +69,7 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
         """All changes up to this revision were returned to the caller; 0: unknown."""
         return self._given_revision if self._task.buffer else max(self._given_revision, self._cursor.revision)
 
-    async def start(self) -> None:
+    async def _start(self) -> None:
         """Wait until a server has accepted the watch.
 
         Raises:
@@ -109,13 +109,13 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
         task = self._task
         seconds = checked_wait_limit(timeout)
         if seconds == 0 and not self._cursor.is_created and not self._closed:
-            await self.start()  # Zero waits for a server, but not for an event.
+            await self._start()  # Zero waits for a server, but not for an event.
         limit = asyncio.timeout(seconds)
         is_late = False
         try:
             async with limit:
                 if not (task.has_begun and self._cursor.is_created) and not self._closed:
-                    await self.start()
+                    await self._start()
                 while not task.buffer and task.error is None:
                     await task.wait_for_change()
         except TimeoutError:
@@ -134,14 +134,14 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
         assert task.error is not None
         raise task.error
 
-    def buffered(self) -> list[WatchBatch]:
+    def _buffered(self) -> list[WatchBatch]:
         """Return all batches that `next` would return without waiting."""
         return [self._pop() for _ in range(len(self._task.buffer))]
 
     async def request_progress(self) -> None:
         """Request the server's current revision. With `progress=True`, `next` returns it as an empty batch."""
         if not self._task.has_begun and not self._closed:
-            await self.start()
+            await self._start()
         self._task.request_progress()
 
     async def close(self) -> None:
@@ -151,7 +151,7 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
 
     async def __aenter__(self) -> Self:
         try:
-            await self.start()
+            await self._start()
         except BaseException:
             # This exception is usually a cancellation of the caller. Python does not call `__aexit__` if `__aenter__`
             # fails, so the watch must be closed here.
@@ -190,7 +190,7 @@ class Watch(Feed[WatchBatch]):
     It uses an `AsyncWatch` on the client's event loop, and a new one in a forked child.
     """
 
-    client: object = None
+    _client: object = None
     """Reference to the client, which keeps the client open while this object exists."""
 
     def __init__(self, runner: Runner, cursor: WatchCursor, timeout: float) -> None:
@@ -230,7 +230,7 @@ class Watch(Feed[WatchBatch]):
                 first = await watch.next(timeout=timeout)
                 # Store the batches in this object instead of returning them. If a signal interrupted the waiting
                 # thread, returned batches would be lost.
-                self._batches.extend((first, *watch.buffered()))
+                self._batches.extend((first, *watch._buffered()))
 
             self._run(fetch, timeout)
         batch = self._batches.popleft()
@@ -253,7 +253,7 @@ class Watch(Feed[WatchBatch]):
 
     def __enter__(self) -> Self:
         try:
-            self._run(AsyncWatch.start, self._timeout)
+            self._run(AsyncWatch._start, self._timeout)
         except BaseException:
             # The exception usually comes from a signal handler, for example after Ctrl-C. Python does not call
             # `__exit__` if `__enter__` fails, so the watch must be closed here.

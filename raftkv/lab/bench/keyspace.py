@@ -50,7 +50,7 @@ class Keyspace:
 
 
 async def write_keys(kv: AsyncClient, chunk: bulk.Chunk) -> None:
-    await _despite_failover(lambda: kv.sender.send(chunk.operation(0), None))
+    await _despite_failover(lambda: kv._sender.send(chunk.operation(0), None))
 
 
 async def remove_keys(kv: AsyncClient, prefix: bytes) -> None:

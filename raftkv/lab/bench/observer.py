@@ -49,7 +49,7 @@ class Probe:
 
     @property
     def is_connected(self) -> bool:
-        return bool(self._kv.sender.engine().address)
+        return bool(self._kv._sender.engine().address)
 
     async def refresh(self) -> None:
         """Update the attributes. They stay as they are while the server is down."""
@@ -71,7 +71,7 @@ class Probe:
     async def _status(self) -> rpc_pb2.StatusResponse:
         if self._may_ask_status:
             try:
-                return await self._kv.sender.send(Operation(STATUS, b"", lambda response: response), None)
+                return await self._kv._sender.send(Operation(STATUS, b"", lambda response: response), None)
             except RequestError as error:  # Some releases of etcd answer only root.
                 if "permission denied" not in error.message:
                     raise
@@ -80,7 +80,7 @@ class Probe:
 
     async def _status_from_metrics(self) -> rpc_pb2.StatusResponse:
         """Only the leader itself names the leader in this way."""
-        header = await self._kv.sender.send(Operation(MEMBERS, b"", lambda response: response.header), None)
+        header = await self._kv._sender.send(Operation(MEMBERS, b"", lambda response: response.header), None)
         if header.raft_term == self.status.raftTerm and time.monotonic() < self._scrape_due_at:
             return self.status
         metrics = await self._metrics()

@@ -118,7 +118,7 @@ class Traffic:
 
     def _send(self, kv: AsyncClient, operation: Operation[T]) -> Awaitable[T]:
         operation.alone = not self._plan.batch  # If so, it is a unary call, and shares no request with others.
-        return kv.sender.send(operation, None)
+        return kv._sender.send(operation, None)
 
     def _draw_shared(self) -> int:
         return self._distribution(self._random, self._plan.keys)

@@ -174,10 +174,10 @@ async def _work(share: Share, selector: _TimedSelector) -> None:
     async with AsyncExitStack() as stack:
         clients = [await stack.enter_async_context(target.client(at, limits)) for at in range(len(target.endpoints))]
         patient = [kv for kv, own in zip(clients, target.endpoints, strict=True) if own in share.reachable_endpoints]
-        await asyncio.gather(*(kv.sender.engine().connect_to_first() for kv in patient))
+        await asyncio.gather(*(kv._sender.engine().connect_to_first() for kv in patient))
         for kv in clients:
             await kv.get(share.prefix)
-        has_batches = all(kv.sender.engine().has_batches for kv in clients)
+        has_batches = all(kv._sender.engine().has_batches for kv in clients)
         routes: Routes = Counter()
         callers = [_caller(traffic, clients[number % len(clients)], routes) for number in numbers]
         generator = Generator(
@@ -205,7 +205,7 @@ async def _work(share: Share, selector: _TimedSelector) -> None:
 
 def _caller(traffic: Traffic, kv: AsyncClient, routes: Routes) -> Caller:
     own_endpoint = kv.endpoints[0]
-    engine = kv.sender.engine()
+    engine = kv._sender.engine()
 
     def next_call() -> Call | None:
         call = traffic.next_call(kv)

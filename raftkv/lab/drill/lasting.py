@@ -28,7 +28,7 @@ class LeaseHolder:
 
     async def start(self) -> None:
         """Raises RequestError."""
-        await self._lease.start()
+        await self._lease
         await self._client.put(self._key, "", lease=self._lease)
 
     async def has_survived(self, since: float) -> bool:
@@ -44,7 +44,7 @@ class LeaseHolder:
 
     async def close(self) -> None:
         with suppress(RequestError):  # The lease then expires by itself.
-            await self._lease.release()
+            await self._lease.__aexit__(None, None, None)
         await self._client.close()
 
 

@@ -86,7 +86,7 @@ class Area:
 
     async def on_connection(self, work: Callable[[GrpcChannel], Awaitable[None]]) -> None:
         """Connect to one member, as etcd's clients do. Nothing is repeated, so a planned restart can end `work`."""
-        run, access = self.run, self.users[0].kv.sender.access
+        run, access = self.run, self.users[0].kv._sender.access
         with suppress(*OUTAGES if run.setting.is_calm else ()), as_request_errors():
             try:
                 async with asyncio.timeout(run.setting.timeout_s):

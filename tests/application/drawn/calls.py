@@ -56,7 +56,7 @@ def requests(area: Area) -> list[Step]:
                 return await _record(area, calls, user, request, _ask(area, channel, user, kind, request))
             if not channel and kind.is_batched:
                 batched = Operation(kind, request.SerializeToString(), lambda response: response)
-                return await _record(area, calls, user, request, user.kv.sender.send(batched, None))
+                return await _record(area, calls, user, request, user.kv._sender.send(batched, None))
 
     async def send_bursts(channel: GrpcChannel | None = None) -> None:
         for _ in range(BURSTS):

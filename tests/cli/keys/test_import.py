@@ -103,11 +103,11 @@ def test_reading_continues_at_its_revision_after_a_page_was_too_long(kv: Client)
             raise DeadlineExceeded("the page has large values", outcome=RequestOutcome.NOT_APPLIED)
 
         is_long = RangeRequest.FromString(operation.request).limit > 16
-        return too_slow if is_long else kv.sender.runner.begin(operation, timeout)
+        return too_slow if is_long else kv._sender.runner.begin(operation, timeout)
 
     kv.put_many({f"k{number:03}": "" for number in range(100)})
     before = list(kv.range())
-    slow: Any = SimpleNamespace(sender=SimpleNamespace(runner=SimpleNamespace(begin=begin), timeout=LONG_TIMEOUT_S))
+    slow: Any = SimpleNamespace(_sender=SimpleNamespace(runner=SimpleNamespace(begin=begin), timeout=LONG_TIMEOUT_S))
 
     assert list(Stored(slow).keys(b"k", b"l", 0)) == before
 

@@ -159,7 +159,7 @@ class Round:
                 return
 
     def send(self, operation):
-        return self.kv.sender.runner.perform(operation, program.SETUP_S)
+        return self.kv._sender.runner.perform(operation, program.SETUP_S)
 
 
 def watch_count(endpoint):

@@ -82,7 +82,7 @@ async def test_an_asyncio_block_can_be_finalized_on_another_thread(node, name, k
 
 
 def test_an_interrupt_at_any_point_of_a_call_does_not_block_other_threads(kv):
-    call = partial(kv.sender.runner.run, lambda _: asyncio.sleep(0))
+    call = partial(kv._sender.runner.run, lambda _: asyncio.sleep(0))
     for at in itertools.count():
         if not is_interrupted(call, at, KeyboardInterrupt, "raftkv.client."):
             break
@@ -142,7 +142,7 @@ def test_an_interrupt_at_any_point_ends_a_block_whose_object_the_program_keeps(k
 @pytest.mark.usefixtures("collected")
 def test_an_interrupted_transaction_does_not_block_those_of_other_threads(kv, name):
     def contended():
-        kv.sender.contention.note([name.encode()])
+        kv._sender.contention.note([name.encode()])
         kv.transact(lambda attempt: attempt.get(name))
 
     with ThreadPoolExecutor(1) as pool:
@@ -205,8 +205,8 @@ def test_a_failed_inner_block_does_not_release_the_lock_of_the_outer_one(kv, nam
 
 def test_forks_do_not_restart_the_timeout_of_a_wait(kv, name):
     def has_ended_after_fork():
-        kv.sender.runner.park()
-        kv.sender.runner.resume()
+        kv._sender.runner.park()
+        kv._sender.runner.resume()
         return waiting.done()
 
     with kv.watch(name) as watch, ThreadPoolExecutor() as pool:

@@ -104,7 +104,7 @@ async def test_a_client_leaves_due_jobs_to_a_rival_until_that_one_stops(endpoint
     monkeypatch.setattr("raftkv.client.scheduling.due_jobs.LARGE_PAGES", 0)
     async with raftkv.aio.connect(endpoint, timeout=WAIT_S) as kv:
         await add_due(kv.queue(name), range(6 * DUE_PAGE))
-        requests = QueueRequests(kv.sender, store := JobStore(name))
+        requests = QueueRequests(kv._sender, store := JobStore(name))
         first, second = DueJobs(requests), DueJobs(requests)
 
         pages = [await step(client) for client in (first, second, first, second, first, first)]
@@ -118,7 +118,7 @@ async def test_large_jobs_behind_small_ones_are_read_one_page_at_a_time(endpoint
     async with raftkv.aio.connect(endpoint, timeout=WAIT_S) as kv:
         await add_due(kv.queue(name), range(DUE_PAGE))
         await add_due(kv.queue(name), ["x" * 10_000] * 3 * DUE_PAGE)
-        requests = QueueRequests(kv.sender, store := JobStore(name))
+        requests = QueueRequests(kv._sender, store := JobStore(name))
         page = store.parse_page(await requests.transact(store.page(b"", b"\0", 1, time.time_ns())))
         client = DueJobs(requests)
         if not has_sizes:

@@ -74,7 +74,7 @@ def test_an_edit_of_a_record_without_times_repeats_only_an_unfinished_run(
 
     with app.start(kv, "0 6 1 * *"):
         app.wait_for_leader()
-        (listed,) = (one for one in finished(stored_schedules(kv.sender)) if one.name == app.name)
+        (listed,) = (one for one in finished(stored_schedules(kv._sender)) if one.name == app.name)
         app.now += 10 * DAY_S
 
         assert (listed.last_run, listed.next_run) == (december, january)

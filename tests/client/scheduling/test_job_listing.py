@@ -60,7 +60,7 @@ def listed(requester, name, state):
 
 @pytest.mark.parametrize(("paused", "keys_max"), [(0, 40), (3, 50), (60, 160)])
 def test_counts_are_exact_without_reading_the_claims_of_jobs_that_never_failed(kv, name, paused, keys_max):
-    jobs, requester = filled(kv, name), CountingRequester(kv.sender)
+    jobs, requester = filled(kv, name), CountingRequester(kv._sender)
     claim(kv, name, jobs[: 110 - paused])
     claim(kv, name, jobs[110 - paused : 110], is_paused=True)
     kv.put(JobStore(name).notes + jobs[0].id.encode(), "{}")  # This job runs again.
@@ -80,7 +80,7 @@ def test_a_key_of_the_program_among_many_claims_is_not_counted(kv, name, own):
 
 
 def test_running_jobs_are_listed_in_pages(kv, name):
-    jobs, requester = filled(kv, name), CountingRequester(kv.sender)
+    jobs, requester = filled(kv, name), CountingRequester(kv._sender)
     claim(kv, name, jobs)
 
     running = listed(requester, name, "running")
@@ -90,7 +90,7 @@ def test_running_jobs_are_listed_in_pages(kv, name):
 
 
 def test_listing_the_running_jobs_does_not_read_the_backlog_between_them(kv, name):
-    jobs, requester = filled(kv, name), CountingRequester(kv.sender)
+    jobs, requester = filled(kv, name), CountingRequester(kv._sender)
     claim(kv, name, [jobs[0], jobs[-1]])
 
     assert [job.id for job in listed(requester, name, "running")] == [jobs[0].id, jobs[-1].id]
@@ -105,13 +105,13 @@ def test_a_job_that_is_claimed_during_the_listing_is_not_returned_as_paused(kv, 
         if requester.request_count == 1:
             kv.txn().then(kv.op.put(job.key, job.value), kv.op.put(store.taken + job.id.encode(), "a b")).commit()
 
-    requester = CountingRequester(kv.sender, claim_after_the_first_response)
+    requester = CountingRequester(kv._sender, claim_after_the_first_response)
 
     assert listed(requester, name, "delayed") == []
 
 
 def test_due_jobs_are_listed_in_pages(kv, name):
-    jobs, requester = filled(kv, name, delay=0.01), CountingRequester(kv.sender)
+    jobs, requester = filled(kv, name, delay=0.01), CountingRequester(kv._sender)
     wait_for(lambda: kv.queue(name).counts()["waiting"] == COUNT)
 
     assert [job.id for job in listed(requester, name, "waiting")] == [job.id for job in jobs]

@@ -309,7 +309,7 @@ def test_a_job_that_outlasts_its_lease_can_finish_if_no_other_worker_took_it(nod
         queue.put("compute")
         job = queue.get(timeout=WAIT_S)
         lease = next(iter(kv.range(prefix=f"{name}/taken/"))).lease
-        kv.sender.runner.perform(lease_calls.revoke(lease), WAIT_S)
+        kv._sender.runner.perform(lease_calls.revoke(lease), WAIT_S)
         wait_for(lambda: job.lost.is_set() and "lease" in error_of(job), "the loss of the lease")
 
         job.done()
@@ -428,7 +428,7 @@ async def test_an_idle_worker_whose_lease_is_gone_gets_the_next_job(
         async with await queue.get(timeout=WAIT_S):
             (lease,) = [claim.lease async for claim in kv.range(prefix=f"{name}/taken/")]
         waiting = asyncio.create_task(queue.get(timeout=WAIT_S))
-        await kv.sender.send(lease_calls.revoke(lease), WAIT_S)
+        await kv._sender.send(lease_calls.revoke(lease), WAIT_S)
         for _ in range(5):  # The worker reads the queue during these requests.
             await queue.count()
 

@@ -81,7 +81,7 @@ def test_a_running_wait_raises_for_a_lost_job_and_continues_for_one_in_the_snaps
         node.save()
         lost = producer.queue("mails").put("lost")
         waits = [pool.submit(kv.queue("mails").wait, job_id, timeout=PROGRAM_S) for job_id in (kept, lost)]
-        wait_for(lambda: kv.sender.seen_jobs.get(b"mails", lost))
+        wait_for(lambda: kv._sender.seen_jobs.get(b"mails", lost))
 
         node.restore()
 

@@ -43,7 +43,7 @@ def function(module: str, name: str, runs: queue.Queue[str]) -> Callable[[raftkv
 
 
 def listed(kv: raftkv.Client, name: str) -> StoredSchedule | None:
-    return next((one for one in finished(stored_schedules(kv.sender)) if one.name == name), None)
+    return next((one for one in finished(stored_schedules(kv._sender)) if one.name == name), None)
 
 
 @pytest.mark.long

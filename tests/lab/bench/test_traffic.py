@@ -23,7 +23,7 @@ class Store:
         keyspace = Keyspace(b"p/", PLAN.value_bytes, PLAN.seed)
         keys = map(keyspace.key, range(PLAN.keys))
         self.items = {key: mvcc_pb2.KeyValue(key=key, value=keyspace.value(key), mod_revision=1) for key in keys}
-        self.sender = self
+        self._sender = self
         self.operations = []
         self.spoil = spoil
 

@@ -115,7 +115,9 @@ def class_parts(name: str, cls: type, manual) -> Parts:
     facts = [f"is caught as {base.__name__}" for base in cls.__mro__ if is_error]
     if hasattr(cls, "_fields"):
         facts.append(f"unpacks as {', '.join(cls._fields)}")
-    if (dataclasses.is_dataclass(cls) or manual.has_public_constructor(cls)) and inspect.isfunction(cls.__init__):
+    fields = {field.name for field in dataclasses.fields(cls)} if dataclasses.is_dataclass(cls) else set()
+    shows_fields = any(not field.startswith("_") for field in fields - hidden)
+    if (shows_fields or manual.has_public_constructor(cls)) and inspect.isfunction(cls.__init__):
         facts += call_facts(cls.__init__, hidden)
     yield name, facts
     owners = [base for base in reversed(cls.__mro__) if base.__module__.startswith("raftkv.")]
