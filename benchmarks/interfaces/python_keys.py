@@ -173,6 +173,22 @@ async def transact(t: Trial, kv: Client) -> None:
         await done(kv.transact(move if isinstance(kv, raftkv.Client) else move_async))
 
 
+@rows.add("Attempt.add_job")
+async def transact_with_job(t: Trial, kv: Client) -> None:
+    queue = kv.queue(t.prefix + "jobs")
+    for _ in t.calls(range(t.size)):
+        await done(kv.transact(lambda attempt: attempt.add_job(queue, t.value)))
+
+
+@rows.add("Client.history", like=Neighbour("watch-history"))
+async def key_history(t: Trial, kv: Client) -> None:
+    key = t.key()
+    for _ in range(t.size):
+        t.node.kv.put(key, t.value)
+    for _ in t.passes():
+        assert len(await done(kv.history(key))) == t.size
+
+
 @rows.add("Client.watch", "Watch.next")
 async def watch_history(t: Trial, kv: Client) -> None:
     revision = t.revision() + 1

@@ -1,4 +1,4 @@
-"""Reads the changes of keys since the last compaction, for `raftkv history`, `revert` and `import`.
+"""Reads the changes of a range of keys since the last compaction, for `raftkv history --prefix`, `revert` and `import`.
 
 Only a watch returns past changes. It must end at the present, so it needs reports of progress that follow all earlier
 events. It runs at one member at a time. If that one fails, the reading continues at the next revision.
@@ -6,7 +6,6 @@ events. It runs at one member at a time. If that one fails, the reading continue
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Generator, Iterator
 from contextlib import closing
@@ -15,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from raftkv.cli.exits import Failure
 from raftkv.errors import Cancelled, DeadlineExceeded, PermissionDenied, RequestError, Unavailable
 from raftkv.pb import mvcc_pb2, paths, rpc_pb2
+from raftkv.pb.early_progress import has_early_progress, probe_request
 
 if TYPE_CHECKING:
     from raftkv.net.blocking_channel import Call
@@ -24,36 +24,8 @@ ASK_AGAIN_S: Final = 0.3
 FAILURES_MAX: Final = 10
 """Watches in a row that may fail without an event, although their member has just answered a read."""
 _PROGRESS: Final = rpc_pb2.WatchRequest(progress_request=rpc_pb2.WatchProgressRequest()).SerializeToString()
-_ALWAYS_COMPACTED: Final = -2
-"""Before its first compaction, etcd counts as compacted at revision -1."""
 
 _Responses = Generator[rpc_pb2.WatchResponse, None, None]
-
-
-def revisions_of(caller: Caller, key: bytes) -> Iterator[mvcc_pb2.KeyValue]:
-    """Return every version of a key since the last compaction, oldest first. A deletion has version 0 and no value."""
-    now = caller.call(paths.RANGE, key=key)
-    latest = now.kvs[0].mod_revision if now.kvs else 0
-    start, seen = 1, 0
-    while 0 < start <= now.header.revision:
-        request = rpc_pb2.WatchCreateRequest(key=key, start_revision=start)
-        start = 0
-        with closing(_responses(caller, request, now.header.cluster_id)) as responses:
-            for response in responses:
-                if response.compact_revision:
-                    start = response.compact_revision + 1
-                    for one in caller.call(paths.RANGE, key=key, revision=response.compact_revision).kvs:
-                        if one.mod_revision > seen:
-                            seen = one.mod_revision
-                            yield one
-                    break
-                for event in response.events:
-                    seen = event.kv.mod_revision
-                    yield event.kv
-                # If the key does not exist any more, only a response without events shows that all events have arrived.
-                is_current = not response.events and response.header.revision >= now.header.revision
-                if seen >= latest if latest else is_current:
-                    break
 
 
 def changes_of_range(caller: Caller, key: bytes, end: bytes) -> Iterator[mvcc_pb2.KeyValue]:
@@ -122,8 +94,7 @@ def _reports_progress_early(caller: Caller, endpoint: str) -> bool:
         status = caller.call_at(endpoint, paths.STATUS, rpc_pb2.StatusRequest(), caller.timeouts.call_s)
     except PermissionDenied:  # Only later versions restrict this call.
         return False
-    version = tuple(map(int, re.findall(r"\d+", status.version)))
-    return (3,) <= version < (3, 4, 31) or (3, 5) <= version < (3, 5, 13)
+    return has_early_progress(status.version)
 
 
 def _with_progress(stream: Call) -> Iterator[rpc_pb2.WatchResponse]:
@@ -143,12 +114,9 @@ def _with_progress(stream: Call) -> Iterator[rpc_pb2.WatchResponse]:
 def _with_probed_progress(stream: Call, key: bytes) -> Iterator[rpc_pb2.WatchResponse]:
     """Yield the responses of the stream's first watch, and its progress, without a progress request or a write.
 
-    etcd serves the watches that are behind in rounds, up to 512 in each. A round first cancels those that begin at a
-    compacted revision, and then sends events to the others. A *probe* is such a watch. If no event arrives between the
-    ends of two probes, a whole round has found none.
+    It uses *probes* (`raftkv.pb.early_progress`).
     """
-    create = rpc_pb2.WatchCreateRequest(key=key, start_revision=_ALWAYS_COMPACTED)
-    probe = rpc_pb2.WatchRequest(create_request=create).SerializeToString()
+    probe = rpc_pb2.WatchRequest(create_request=probe_request(key)).SerializeToString()
     created: rpc_pb2.ResponseHeader | None = None
     quiet_since: rpc_pb2.ResponseHeader | None = None
     stream.send(probe)

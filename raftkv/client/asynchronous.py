@@ -38,8 +38,9 @@ from raftkv.client.transport.access import Access
 from raftkv.client.transport.login import Login
 from raftkv.client.values import DeleteResult, KeyValue, PutResult, RangeResult, TxnResult
 from raftkv.client.watches.following import AsyncFollow, followed
+from raftkv.client.watches.key_history import read_history
 from raftkv.client.watches.mirroring import AsyncMirror, Codec, MirrorTask, OnChange, OnError
-from raftkv.client.watches.watch_cursor import Only, WatchCursor, watch_request
+from raftkv.client.watches.watch_cursor import Only, WatchCursor, WatchEvent, watch_request
 from raftkv.client.watches.watching import AsyncWatch
 from raftkv.durations import Duration
 from raftkv.net.client_tls import ClientTls
@@ -160,6 +161,19 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         if found is None:
             raise KeyError(key)
         return found
+
+    async def history(self, key: Key, *, timeout: Duration | None = None) -> list[WatchEvent]:
+        """Return the puts and deletions of one key, oldest first.
+
+        After a compaction, the list begins with the value that the key had then, if any. Each event's
+        `item.mod_revision` is its revision. All values are held in memory.
+
+        Args:
+            key: bytes, or text that is encoded as UTF-8.
+            timeout: seconds for each response of the server.
+        """
+        data, seconds = calls.get_request(key).key, self._sender.seconds(timeout)
+        return await self._sender.run(lambda engine: read_history(engine, data, seconds))
 
     async def put_many(
         self,
@@ -341,7 +355,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         error, nothing is written. Conflicting transactions of one client run one after the other.
 
         Args:
-            function: gets an `AsyncAttempt`, which has the methods `get`, `require`, `put` and `delete`.
+            function: gets an `AsyncAttempt`, which has the methods `get`, `require`, `put`, `delete` and `add_job`.
             timeout: seconds for all attempts together.
 
         Raises:

@@ -130,6 +130,7 @@ class Client(Closing):
     put = blocking(AsyncClient.put)
     get = blocking(AsyncClient.get)
     require = blocking(AsyncClient.require)
+    history = blocking(AsyncClient.history)
     put_many = blocking(AsyncClient.put_many)
     get_many = blocking(AsyncClient.get_many)
     exists = blocking(AsyncClient.exists)

@@ -15,7 +15,8 @@ import asyncio
 import time
 import weakref
 from collections.abc import Callable, Iterable
-from typing import Any, SupportsIndex, TypeVar
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, SupportsIndex, TypeVar
 
 from raftkv.client import calls
 from raftkv.client.calls import Key, Value, to_bytes
@@ -28,6 +29,9 @@ from raftkv.client.values import IncrementResult, KeyValue, RangeResult, TxnResu
 from raftkv.durations import Duration
 from raftkv.errors import Compacted, DeadlineExceeded, FailedPrecondition, NotFound, Outcome
 from raftkv.pb import rpc_pb2
+
+if TYPE_CHECKING:
+    from raftkv.client.scheduling.job_queue import AsyncJobQueue, JobQueue
 
 T = TypeVar("T")
 
@@ -44,6 +48,7 @@ class AttemptBase:
         self._read = transaction.known.copy()
         self._own: dict[bytes, KeyValue | None] = {}
         self._writes: dict[bytes, TxnOperation] = {}
+        self._jobs: dict[object, TxnOperation] = {}
         self.revision = transaction.known_revision
 
     async def _find(self, key: Key) -> KeyValue | None:
@@ -72,6 +77,20 @@ class AttemptBase:
         self._own[operation._op.request_delete_range.key] = None
         self._write(operation._op.request_delete_range.key, operation)
 
+    def add_job(
+        self,
+        queue: JobQueue | AsyncJobQueue,
+        value: Value,
+        *,
+        id: str | None = None,  # noqa: A002 - as in `JobQueue.put`
+        delay: Duration | None = None,
+        at: datetime | None = None,
+    ) -> None:
+        """Add a job to `queue` when the transaction is committed. The other arguments are those of the queue's `put`."""
+        operation = queue.adding(value, id=id, delay=delay, at=at)
+        # As with `put`, the first job with an ID stays. A transaction could not write the key of the ID twice.
+        self._jobs.setdefault(len(self._jobs) if id is None else (queue._store.name, id), operation)
+
     def _write(self, key: bytes, operation: TxnOperation) -> None:
         """Add a write. It replaces an earlier write to the same key: a transaction can change a key only once."""
         self._writes.pop(key, None)
@@ -79,10 +98,11 @@ class AttemptBase:
 
     async def _commit(self) -> bool:
         """Apply the writes. Returns False if a key that was read has changed."""
-        if not self._writes:
+        if not (self._writes or self._jobs):
             return True
-        builder = TxnBuilder().when(*(unchanged(key, item) for key, item in self._read.items()))
-        builder.then(*self._writes.values()).otherwise(*map(OPERATIONS.get, self._read))
+        builder = TxnBuilder(self._transaction.namespace)
+        builder.when(*(unchanged(key, item) for key, item in self._read.items()))
+        builder.then(*self._writes.values(), *self._jobs.values()).otherwise(*map(OPERATIONS.get, self._read))
         done = await self._transaction.commit(builder)
         if done.succeeded:
             self._transaction.succeeded(self._read)
@@ -125,6 +145,10 @@ class _Transaction:
         """The number with which this transaction holds the mutex; 0 if it does not."""
         self._has_lost = False
         """Whether it has had a conflict with another client."""
+
+    @property
+    def namespace(self) -> bytes:
+        return self._sender.engine_provider.namespace
 
     @property
     def left_s(self) -> float:

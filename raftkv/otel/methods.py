@@ -42,7 +42,10 @@ from raftkv.otel import work
 from raftkv.otel.calls import Function, Telemetry, Traced, marking_operations, note_attempt, traced_calls
 from raftkv.pb import rpc_pb2
 
-_OF_A_KEY: Final = ("put", "get", "exists", "create", "replace", "expire", "increment", "count", "delete", "mirror")
+_OF_A_KEY: Final = (
+    *("put", "get", "exists", "create", "replace", "expire"),
+    *("increment", "count", "delete", "history", "mirror"),
+)
 _OF_THE_CLUSTER: Final = (
     *("compact", "status", "members", "hash_kv", "move_leader"),
     *("add_member", "remove_member", "update_member", "promote_member"),

@@ -230,3 +230,39 @@ def test_simultaneous_reads_of_an_attempt_see_one_revision(endpoint, name, monke
             return await kv.transact(read)
 
     assert asyncio.run(read_both()) == ["1", "1"]
+
+
+def test_transact_adds_a_job_once_although_its_function_is_repeated(kv, name):
+    queue, calls = kv.queue(f"{name}-jobs"), itertools.count()
+
+    def order(attempt):
+        attempt.get(name)
+        if (call := next(calls)) == 0:
+            kv.put(name, "conflict")
+        attempt.add_job(queue, call)
+        attempt.add_job(queue, "first", id="mail")
+        attempt.add_job(queue, "second", id="mail")
+
+    kv.transact(order)
+
+    assert sorted(job.value for job in queue.jobs()) == [b"1", b"first"]
+
+
+async def test_transact_adds_no_job_if_its_function_raises(endpoint, name):
+    def sold_out(attempt):
+        attempt.add_job(queue, "never")
+        raise SoldOutError
+
+    async with raftkv.aio.connect(endpoint) as kv:
+        queue = kv.queue(name)
+
+        with pytest.raises(SoldOutError):
+            await kv.transact(sold_out)
+        await kv.transact(lambda attempt: attempt.add_job(queue, "later", delay="1h"))
+
+        assert {state: count for state, count in (await queue.counts()).items() if count} == {"delayed": 1}
+
+
+def test_transact_refuses_the_queue_of_another_namespace(kv, endpoint, name):
+    with raftkv.connect(endpoint, namespace=f"{name}/") as other, pytest.raises(raftkv.ConfigError, match="namespace"):
+        kv.transact(lambda attempt: attempt.add_job(other.queue("jobs"), "lost"))

@@ -25,7 +25,7 @@ from raftkv.client import calls
 from raftkv.client.coordination.lease_validity import now
 from raftkv.client.transport.engine import Engine
 from raftkv.client.values import KeyValue
-from raftkv.client.watches.past_changes import reports_progress_early
+from raftkv.client.watches.key_history import reports_progress_early
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchCursor
 from raftkv.client.watches.watching import AsyncWatch
 from raftkv.errors import Compacted, FutureRevision, RequestError
