@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftkv.errors import Outcome, PermissionDenied, Unauthenticated, Unavailable
+from raftkv.net.listeners.exchange import Identity
 from raftkv.node.membership.members import Members
 from raftkv.pb import paths, peer_pb2, rpc_pb2, store_pb2
 from raftkv.server.auth import access
@@ -52,7 +53,7 @@ class AdminsCall:
     """A call with the administrator's certificate."""
 
     deadline, connection_name, metadata = None, "admin", ()
-    identity = SimpleNamespace(common_name="admin")
+    identity = Identity(common_name="admin")
 
     def __init__(self):
         self.results = []

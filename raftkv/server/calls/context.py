@@ -6,7 +6,11 @@ import time
 
 from raftkv.net.listeners.call import Call
 from raftkv.server.auth.call_authorization import Authorization
+from raftkv.server.auth.other_login import OtherLogin
 from raftkv.state.auth import Caller
+
+Signer = tuple[Caller, OtherLogin | None]
+"""Calls with equal values have the same permissions, and lose them together."""
 
 
 class Context:
@@ -15,14 +19,14 @@ class Context:
     A call that lasts longer, such as a stream, starts a new deadline for each of its requests (`with_timeout`).
 
     Attributes:
-        caller: user or node whose permissions apply.
         deadline: `timeout_s` after the creation of this object, by the monotonic clock.
         address: name of the client's connection, which is its address.
         common_name: common name in the client's certificate, for the audit log.
         authorization: None for the node's own calls, and if the state machine authorizes all that the call does.
+        login: the login file of the connection, if the call runs as another user.
     """
 
-    __slots__ = ("address", "authorization", "caller", "common_name", "deadline")
+    __slots__ = ("_caller", "address", "authorization", "common_name", "deadline", "login")
 
     def __init__(
         self,
@@ -31,12 +35,23 @@ class Context:
         address: str = "",
         common_name: str = "",
         authorization: Authorization | None = None,
+        login: OtherLogin | None = None,
     ) -> None:
         self.authorization = authorization
-        self.caller = caller
+        self._caller = caller
+        self.login = login
         self.deadline = time.monotonic() + timeout_s
         self.address = address
         self.common_name = common_name
+
+    @property
+    def caller(self) -> Caller:
+        """The user or node whose permissions apply. After a wait, read this again: `login` might have been revoked."""
+        return self._caller if self.login is None else self.login.unless_revoked(self._caller)
+
+    @property
+    def signer(self) -> Signer:
+        return self._caller, self.login
 
     @property
     def timeout_s(self) -> float:
@@ -48,10 +63,10 @@ class Context:
         return self.caller if self.authorization is None else self.authorization.recheck()
 
     def with_timeout(self, timeout_s: float) -> Context:
-        return Context(self.caller, timeout_s, self.address, self.common_name, self.authorization)
+        return Context(self._caller, timeout_s, self.address, self.common_name, self.authorization, self.login)
 
     def with_caller(self, caller: Caller) -> Context:
-        return Context(caller, self.timeout_s, self.address, self.common_name, self.authorization)
+        return Context(caller, self.timeout_s, self.address, self.common_name, self.authorization, self.login)
 
 
 def context_of(call: Call, caller: Caller, timeout_s: float) -> Context:

@@ -8,7 +8,7 @@ from raftkv.errors import Code
 from raftkv.net.grpc_messages import Metadata
 from raftkv.net.listeners.call import Response
 from raftkv.net.listeners.exchange import Exchange
-from raftkv.server.site_guard import login_certificate
+from raftkv.server.site_guard import identity_of
 
 LOGIN_ERROR_CODES: Final = frozenset({Code.UNAUTHENTICATED, Code.PERMISSION_DENIED, Code.INVALID_ARGUMENT})
 """Codes after which the page asks for a login. etcd returns INVALID_ARGUMENT if the user name is missing."""
@@ -20,7 +20,7 @@ class PageCall:
     def __init__(self, exchange: Exchange) -> None:
         self.deadline: float | None = None
         self.connection_name = exchange.connection_name
-        self.identity = login_certificate(exchange)
+        self.identity = identity_of(exchange)
         self.metadata: Metadata = tuple((name, value) for name, value in exchange.headers if name == "authorization")
 
     def write_now(self, response: bytes, *, is_alone: bool = False) -> bool:

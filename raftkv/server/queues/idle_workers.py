@@ -29,11 +29,10 @@ from raftkv.node import Node
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.job_keys import DUE, JOBS, TAKEN
 from raftkv.pb.key_queue_requests import end_of
-from raftkv.server.calls.context import Context
+from raftkv.server.calls.context import Context, Signer
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.queues.inner_watch import InnerWatch
 from raftkv.server.services.watch import WatchService
-from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc.validate import check_queue
 from raftkv.state.replicated_limits import CLAIMS_MAX
@@ -70,7 +69,7 @@ class IdleWorkers:
         self._watches = watches
         self._timeout_s = timeout_s
         self._count = 0
-        self._waiters_by_queue: dict[tuple[Caller, bytes], _QueueWaiters] = {}
+        self._waiters_by_queue: dict[tuple[Signer, bytes], _QueueWaiters] = {}
         """Callers cannot share these objects, because their permissions can differ."""
 
     def methods(self) -> dict[str, Serve]:
@@ -87,14 +86,12 @@ class IdleWorkers:
         if len(request.worker) > WORKER_BYTES_MAX:
             raise InvalidArgument(f"raftkv: the name of a worker has more than {WORKER_BYTES_MAX} bytes")
         if not request.wait_ms:
-            return await _poll(self._node, request.prefix, context.caller, timeout_s=context.timeout_s, is_local=False)
+            return await _poll(self._node, request.prefix, context, timeout_s=context.timeout_s, is_local=False)
         if self._count >= WAITERS_MAX:
             raise ResourceExhausted(TOO_MANY_WAITERS.format(count=WAITERS_MAX))
-        name = (context.caller, request.prefix)
+        name = (context.signer, request.prefix)
         if name not in self._waiters_by_queue:
-            poll_jobs = partial(
-                _poll, self._node, request.prefix, context.caller, timeout_s=self._timeout_s, is_local=True
-            )
+            poll_jobs = partial(_poll, self._node, request.prefix, context, timeout_s=self._timeout_s, is_local=True)
             watch = partial(InnerWatch, self._watches, context, ends_if_not_serving=True)
             self._waiters_by_queue[name] = _QueueWaiters(
                 request.prefix, poll_jobs, watch, partial(self._waiters_by_queue.pop, name)
@@ -264,8 +261,10 @@ class _QueueWaiters:
 
 
 async def _poll(
-    node: Node, prefix: bytes, caller: Caller, *, timeout_s: float, is_local: bool
+    node: Node, prefix: bytes, context: Context, *, timeout_s: float, is_local: bool
 ) -> store_pb2.WaitForJobsResponse:
+    caller = context.caller
+
     def read(machine: StateMachine) -> store_pb2.WaitForJobsResponse:
         free, due_ns = machine.first_jobs(prefix, CLAIMS_MAX, caller)
         version = machine.records.cluster_version

@@ -27,14 +27,13 @@ from raftkv.net.listeners.call import whole
 from raftkv.node.requests.deadlines import Unanswered
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import mvcc_pb2, rpc_pb2
-from raftkv.server.calls.context import Context
+from raftkv.server.calls.context import Context, Signer
 from raftkv.server.calls.tasks_per_iteration import TasksPerIteration
 from raftkv.server.queues.inner_watch import InnerWatch
 from raftkv.server.queues.queue_view import QueueView
 from raftkv.server.services.kv import KvService
 from raftkv.server.services.lease import LeaseService
 from raftkv.server.services.watch import WatchService
-from raftkv.state.auth import Caller
 from raftkv.system.shield import shielded
 
 SESSION_TTL_S: Final = 60
@@ -86,7 +85,7 @@ class KeyQueues:
         self._ended: deque[tuple[bytes, asyncio.Future[QueueEntry], Context]] = deque()
         """Calls that have failed, and whose queue entries must be deleted, with the prefixes of the queues."""
         self._leaving: asyncio.Task[None] | None = None
-        self._views: dict[tuple[Caller, bytes], QueueView] = {}
+        self._views: dict[tuple[Signer, bytes], QueueView] = {}
         """One view per caller and queue prefix. Callers cannot share a view, because their permissions can differ."""
 
     async def take(
@@ -197,7 +196,7 @@ class KeyQueues:
         """Wait until this entry might have become the first one, or might have been deleted. `revision` is a revision
         at which it was not the first.
         """
-        name = (context.caller, prefix)
+        name = (context.signer, prefix)
         view = self._views.get(name)
         if view is None or view.has_ended:
             view = self._views[name] = QueueView(

@@ -15,14 +15,13 @@ from typing import Final
 from raftkv.errors import InvalidArgument, Outcome, ResourceExhausted, request_error
 from raftkv.pb import paths, store_pb2
 from raftkv.pb.key_queue_requests import key_of
-from raftkv.server.calls.context import Context
+from raftkv.server.calls.context import Context, Signer
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.tasks_per_iteration import TasksPerIteration
 from raftkv.server.queues.inner_watch import InnerWatch
 from raftkv.server.queues.key_queues import STEPS_AT_ONCE, KeyQueues
 from raftkv.server.queues.queue_view import READERS, QueueView
 from raftkv.server.services.watch import WatchService
-from raftkv.state.auth import Caller
 from raftkv.state.mvcc.validate import check_queue
 
 WAITERS_MAX: Final = 20_000
@@ -30,7 +29,7 @@ TOO_MANY_WAITERS: Final = "raftkv: too many waiters for locks: this member has {
 LINGER_S: Final = 0.5
 """A queue is watched for this long after its last waiter, because a busy lock soon has another."""
 
-_Name = tuple[Caller, bytes, int]
+_Name = tuple[Signer, bytes, int]
 """The caller, the prefix and the slots. Callers cannot share a view, because their permissions can differ."""
 
 
@@ -61,7 +60,7 @@ class LockWaiters:
             raise InvalidArgument("raftkv: create_revision and slots must be at least 1, but a reader has no slots")
         if self._count >= WAITERS_MAX:
             raise ResourceExhausted(TOO_MANY_WAITERS.format(count=WAITERS_MAX))
-        name = (context.caller, request.prefix, request.slots)
+        name = (context.signer, request.prefix, request.slots)
         view = self._open(name, context)
         self._count += 1
         try:

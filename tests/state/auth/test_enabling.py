@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from raftkv.errors import NO_LEADER, Unavailable
+from raftkv.net.listeners.exchange import Identity
 from raftkv.pb import auth_pb2
 from raftkv.server.auth.access import Access
 from raftkv.server.auth.authentication import Authenticator
@@ -48,7 +49,7 @@ def call_with(token: str) -> Any:
 
 
 def call_by(name: str) -> Any:
-    return SimpleNamespace(metadata=(), identity=SimpleNamespace(common_name=name))
+    return SimpleNamespace(metadata=(), identity=Identity(common_name=name))
 
 
 async def test_a_node_that_lags_behind_knows_a_new_login_after_asking_a_quorum() -> None:
