@@ -13,6 +13,7 @@ lock `start.lock` may start the member. The member inherits `start.lock` from th
 | `member.py` | worker | the two public functions |
 | `supervisor.py` | worker | finds the member, starts it, and starts it again when it has ended |
 | `upgrading.py` | worker | replaces a member that an older version of the application has started |
+| `rotating.py` | worker | decides whether a member gets the next secret of a rotation |
 | `hanging.py` | both | kills a member that has stopped sending heartbeats |
 | `directory.py` | both | the directory and its files |
 | `process.py` | member | runs the node |

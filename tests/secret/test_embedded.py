@@ -7,23 +7,27 @@ members.
 
 from __future__ import annotations
 
+import json
 import socket
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 import raftkv
+from raftkv.embedded.rotating import is_next_step
 from raftkv.net.secret import PREFIX, Secret
 from tests.embedded.conftest import Applications, applications, home, member_process_in
 from tests.secret.members import succeeds
-from tests.support import free_port, wait_for
+from tests.support import WAIT_S, free_port, wait_for
 
 __all__ = ["applications", "home"]
 pytestmark = pytest.mark.long
 
 HOST = """
-import sys, raftkv
+import io, logging, sys, raftkv
 
+logging.getLogger("raftkv.member").addHandler(logging.StreamHandler(warnings := io.StringIO()))
 try:
     with raftkv.member(sys.argv[1], linger=0, **eval(sys.argv[2])) as kv:
         print("ready", flush=True)
@@ -101,15 +105,72 @@ def test_a_restarted_application_gets_a_member_with_its_new_secret_although_the_
     lingering = member_process_in(home)
 
     with raftkv.member(home, linger=0, secret=site.secret.with_successor().text) as kv:
-        assert (lingering.alive, kv.get("a").text) == (False, "1")
+        assert is_rotation or not lingering.alive
+        wait_for(lambda: not lingering.alive, "the replacement of the member")
+        assert kv.get("a", timeout=WAIT_S).text == "1"
     assert "the secret differs" not in caplog.text
 
 
-def test_a_worker_warns_if_its_member_stays_with_an_older_secret(home, site, caplog):
-    rotated = site.secret.with_successor().text
+def test_a_worker_with_an_older_secret_warns_and_replaces_nothing(home, site, caplog):
+    with raftkv.member(home, linger=0, secret=site.secret.with_successor().text):
+        running = member_process_in(home)
 
-    with raftkv.member(home, linger=0, secret=site.secret_file), raftkv.member(home, linger=0, secret=rotated):
-        assert caplog.text.count("the secret differs") == 1
+        with raftkv.member(home, linger=0, secret=site.secret_file, start_timeout=6):
+            assert (caplog.text.count("the secret differs"), member_process_in(home)) == (1, running)
+
+
+def test_only_one_step_forward_counts_as_the_next_secret():
+    old = Secret.create()
+    both = old.with_successor()
+    secrets = [(), *(one.fingerprints for one in (old, both, both.newest(), Secret.create()))]
+
+    steps = [(own, running) for own in secrets for running in secrets if is_next_step(own, running)]
+
+    assert steps == [(secrets[2], secrets[1]), (secrets[3], secrets[2])]
+
+
+def test_reloads_rotate_the_secret_and_a_host_waits_for_a_peer_that_has_missed_a_step(applications, tmp_path):
+    port, old = free_port(), Secret.create()
+    addresses, both = [f"127.0.0.{number}:{port}" for number in (2, 3, 4)], old.with_successor()
+    workers = dict(enumerate(start_hosts(applications, tmp_path, addresses, range(3), secret=old.text)))
+    assert [one.line() for one in workers.values()] == ["ready"] * 3
+
+    def reload(secret, *hosts):
+        """As gunicorn does at SIGHUP, start the new workers, and then end the old ones."""
+        started = start_hosts(applications, tmp_path, addresses, hosts, secret=secret.text)
+        for host, worker in zip(hosts, started, strict=True):
+            assert (worker.line(), workers[host].end()) == ("ready", 0)
+            workers[host] = worker
+
+    def have(*secrets):
+        return [lines_of(tmp_path / str(host)) for host in range(3)] == [one.fingerprints for one in secrets]
+
+    reload(both, 0, 1)
+    wait_for(lambda: have(both, both, old), "the first step on two hosts")
+    reload(both.newest(), 0)
+    workers[0].ask("(lock := kv.lock('lock', ttl=60)).acquire()")
+    wait_for(
+        lambda: "lack the newer one: raftkv@127.0.0.4" in workers[0].ask("repr(warnings.getvalue())"), "the warning"
+    )
+    assert have(both, both, old)
+
+    reload(both, 2)
+    wait_for(lambda: have(both.newest(), both, both), "the host that has waited")
+    reload(both.newest(), 1, 2)
+    wait_for(lambda: have(*[both.newest()] * 3), "the last step")
+
+    assert workers[0].ask("kv.exists(lock.key), lock.lost.is_set()") == "(True, False)"
+
+
+def lines_of(home):
+    """Return the fingerprints of the secret of the member that is ready; None if there is none."""
+    with suppress(OSError, ValueError), socket.socket(socket.AF_UNIX) as worker:
+        worker.connect(str(home / "member.sock"))
+        with worker.makefile() as messages:
+            told = json.loads(messages.readline())
+        if told["state"] == "ready":
+            return tuple(told["settings"]["secret_fingerprints"])
+    return None
 
 
 def test_a_member_that_would_be_open_is_refused_at_the_call_and_a_running_one_stays(home):
