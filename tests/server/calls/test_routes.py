@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from google.protobuf.json_format import MessageToDict
 
-from raftkv.errors import CORRUPT, NO_SPACE, Code
+from raftkv.errors import CORRUPT, NO_SPACE, TOO_MANY_REQUESTS, Code
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from tests.server.gateway.http import Http
 from tests.server.grpc_api import CALL_S, Failed
@@ -193,6 +193,7 @@ def members(tmp_path_factory):
 
 
 FULL = ("RESOURCE_EXHAUSTED", NO_SPACE)
+BUSY = ("RESOURCE_EXHAUSTED", TOO_MANY_REQUESTS)
 DIVERGED = ("DATA_LOSS", CORRUPT)
 
 
@@ -201,7 +202,7 @@ DIVERGED = ("DATA_LOSS", CORRUPT)
     [
         ("normal", {}, True, {}, 0),
         ("makes-room", {}, True, {}, 0),
-        ("makes-no-room", FULL, True, {}, 7),
+        ("makes-no-room", BUSY, True, {}, 7),
         ("NOSPACE", FULL, False, {}, 8),
         ("CORRUPT", DIVERGED, False, DIVERGED, 12),
     ],

@@ -3,14 +3,18 @@
 A *side* is a server with the tokens of its users.
 """
 
+import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager
 
 import pytest
 
 import raftkv
 import raftkv.testing
+from raftkv.errors import NO_SPACE, TOO_MANY_REQUESTS
+from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
+from tests.forking.commands import FORKED
 from tests.server.space.test_keeper import FLAGS, QUOTA
 from tests.state.auth.signing_in import ServerWithUsers
 from tests.support import WAIT_S, wait_for
@@ -20,6 +24,42 @@ pytestmark = pytest.mark.long
 VALUE = bytes(QUOTA // 20)
 PUT = {"key": b"one", "value": VALUE}
 COUNT = 30
+LATE_COMPACTION = """
+import asyncio, pathlib
+from raftkv.server.space import keeper
+
+async def compact_late(node, revision, compact=keeper.compact):
+    while pathlib.Path({marker!r}).exists():
+        await asyncio.sleep(0.01)
+    await compact(node, revision)
+
+keeper.compact = compact_late
+"""
+"""Freeing space takes as long as a file exists, in place of the millions of small versions of a large store."""
+LARGER_FOLLOWERS = f"""
+from raftkv.raft import RoleName
+from raftkv.server.space import capacity, keeper
+
+keeper.ALARM_WAIT_S = 0.5
+capacity.Capacity.quota_bytes = property(lambda one: {QUOTA} // (1 if one._node.raft.role is RoleName.LEADER else 2))
+"""
+
+
+@contextmanager
+def altered_cluster(nodes, change):
+    """Start members that first execute the code `change`."""
+    program = f"{FORKED}{change}\nfrom raftkv.cli import main\nmain()"
+    command = [sys.executable, "-c", program, "serve"]
+    with LocalCluster.temporary(nodes=nodes, proxy=False, command=command, flags=FLAGS) as cluster:
+        cluster.up()
+        yield cluster
+
+
+def put_until_refused(kv, keys):
+    """Return the error's text. The size counts only from the next commit on, so the number of puts varies."""
+    with pytest.raises(raftkv.ResourceExhausted) as refused:
+        list(map(kv.put, keys, [VALUE] * len(keys)))
+    return refused.value.message
 
 
 def put_in_batches(endpoint):
@@ -59,3 +99,39 @@ def test_current_data_still_fills_the_store_and_after_its_deletion_a_burst_fits_
         put_in_batches(cluster.endpoints[0])
 
         assert kv.require("one").version == COUNT
+
+
+def test_history_raises_no_alarm_however_long_its_removal_takes(tmp_path):
+    marker = tmp_path / "is-compacting"
+    marker.touch()
+    with (
+        altered_cluster(1, LATE_COMPACTION.format(marker=str(marker))) as cluster,
+        raftkv.connect(cluster.endpoint("n1"), timeout=14) as kv,  # A write waits for half of that.
+    ):
+        assert (put_until_refused(kv, ["one"] * 100), kv.maintenance.alarms()) == (TOO_MANY_REQUESTS, ())
+
+        marker.unlink()
+
+        assert kv.put("small", "v").revision
+
+
+def test_current_data_raises_the_alarm_while_a_member_is_down():
+    with raftkv.testing.cluster(3, flags=FLAGS) as cluster:
+        down, follower = set(cluster.names) - {cluster.leader}
+        cluster.kill(down)
+
+        with cluster.connect(follower, timeout=WAIT_S) as kv:
+            assert put_until_refused(kv, list(map(str, range(100)))) == NO_SPACE
+            wait_for(kv.maintenance.alarms, "the alarm")
+
+
+def test_a_full_follower_accepts_writes_beside_a_leader_with_room():
+    with altered_cluster(3, LARGER_FOLLOWERS) as cluster:
+        follower = min(set(cluster.names) - {cluster.wait_for_leader()})
+        with raftkv.connect(cluster.endpoint(follower), timeout=WAIT_S) as kv:
+            for number in range(14):
+                kv.put(str(number), VALUE)
+            wait_for(lambda: kv.status().db_size_in_use > QUOTA / 2, "a commit above the follower's limit")
+
+            assert kv.put("small", "v").revision
+            assert kv.maintenance.alarms() == ()

@@ -65,11 +65,10 @@ def test_only_a_flood_delays_small_evictable_writes(tmp_path, monkeypatch, sizes
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("sizes", "is_limited", "expects_room"),
-    [([110], True, True), ([110, 110], True, False), ([110, 110, 90, 110], True, True), ([110], False, False)],
-    ids=["burst", "no room in time", "next burst", "all history is kept"],
+    [([110, 110], True, True), ([110], False, False)],
+    ids=["burst", "all history is kept"],
 )
-def test_writes_wait_for_room_only_for_a_limited_time(tmp_path, monkeypatch, sizes, is_limited, expects_room):
-    monkeypatch.setattr("raftkv.server.space.keeper.MAKE_ROOM_MAX_S", 0.001)
+def test_writes_wait_for_room_only_if_history_may_be_removed(tmp_path, sizes, is_limited, expects_room):
     config = ServerConfig(data_dir=tmp_path, keeps_history=not is_limited, auto_compaction_s=60)
 
     _, capacity = asyncio.run(measured(sizes, profiles_of(profile_of(config))))
