@@ -262,7 +262,8 @@ def test_a_batch_of_plain_puts_counts_like_as_many_calls(members, state):
 
 
 @pytest.mark.parametrize(
-    ("state", "refusal"), [("normal", ""), ("makes-room", ""), ("makes-no-room", NO_SPACE), ("CORRUPT", CORRUPT)]
+    ("state", "refusal"),
+    [("normal", ""), ("makes-room", ""), ("makes-no-room", TOO_MANY_REQUESTS), ("CORRUPT", CORRUPT)],
 )
 def test_a_lease_is_granted_or_refused_alike_in_a_group_and_alone(members, state, refusal):
     for member in members:
