@@ -29,6 +29,7 @@ from contextlib import asynccontextmanager
 from raftkv import wire
 from raftkv.errors import LEADER_CHANGED, FailedPrecondition, Outcome, PeerError, RequestError, Unavailable
 from raftkv.lineage import LogSummary, founder_of, is_stranger, lacks_commit
+from raftkv.net.hindrance import FailureKind, failure_kind_of
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.listener import Listener
 from raftkv.net.listeners.rpc import Rpc
@@ -253,6 +254,10 @@ class Discovery:
                     # Normally, the peer opens the connection to this node. If the connection is missing, the error of
                     # this request is the only available explanation.
                     link.error = str(error).removeprefix(f"{link.address}: ")
+                    if failure_kind_of(error) is FailureKind.OTHER_SECRET:
+                        link.hindrance = FailureKind.OTHER_SECRET
+                    elif link.hindrance is FailureKind.OTHER_SECRET:
+                        link.hindrance = FailureKind.UNKNOWN
                 link.try_other_address(is_verified=link.is_connected)
             return
         if is_verified:

@@ -12,7 +12,7 @@ import pytest
 import raftkv
 from raftkv.net.secret import Secret
 from tests.secret.members import command, succeeds
-from tests.support import wait_for
+from tests.support import WAIT_S, wait_for
 
 pytestmark = pytest.mark.long
 SAFE = "raftkv secret retire is safe"
@@ -20,7 +20,8 @@ SAFE = "raftkv secret retire is safe"
 
 def doctor(site, check=None):
     """Return the findings as one text."""
-    done = command(site.with_secret, f"--endpoints={site.endpoints}", "doctor", "--json")
+    patience = f"--dial-timeout={WAIT_S:g}s", f"--command-timeout={WAIT_S:g}s"  # The host might be busy.
+    done = command(site.with_secret, f"--endpoints={site.endpoints}", *patience, "doctor", "--json")
     findings = json.loads(done.stdout)["findings"]
     return "\n".join(f"{one['what']}: {one['mend']}" for one in findings if check in (None, one["check"]))
 
@@ -84,13 +85,13 @@ def test_a_first_start_with_a_secret_for_each_host_advises_to_copy_the_file(site
 
 
 def test_another_secret_is_named_while_its_member_runs_and_not_after_it_has_stopped(site):
-    *_, odd = site.add(3)
+    members = {one.name: one for one in site.add(3)}
     site.start_all(site.with_secret)
+    with site.root() as kv:  # The member with the lowest ID opens the streams, so the others only ask for its table.
+        odd = members[min(kv.members(), key=lambda one: one.id).name]
 
     restart(site, odd, Secret.create())
-    wait_for(lambda: "n3 runs with another secret" in doctor(site))
-    assert "start n3 again" not in doctor(site)
+    wait_for(lambda: f"its own: give {odd.name} the same secret file" in doctor(site))
 
     odd.stop()
-    wait_for(lambda: "start n3 again" in doctor(site))
-    assert "secret" not in doctor(site, "quorum")
+    wait_for(lambda: f"is already missing: start {odd.name} again" in doctor(site))

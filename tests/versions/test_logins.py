@@ -38,5 +38,7 @@ def test_the_secret_and_the_logins_of_the_last_release_work_and_the_doctor_tells
         for login in (older, newer):
             with raftkv.connect(login=login) as kv:
                 assert kv.put("shop/a", "1").revision
-        findings = command(*as_root, "doctor").stdout
+        findings = command(
+            *as_root, f"--dial-timeout={PROGRAM_S:g}s", f"--command-timeout={PROGRAM_S:g}s", "doctor"
+        ).stdout
         assert ("revoke older." in findings, "newer." in findings) == (True, False)

@@ -97,3 +97,12 @@ def test_only_a_member_that_runs_is_blamed_on_its_secret(trouble, absent):
 
     assert ("another secret" in first.what + first.mend) == (trouble is REFUSES)
     assert first.mend.startswith("start") == (trouble is REFUSED)
+
+
+@pytest.mark.parametrize(("other", "is_named"), [(FailureKind.SILENCE, True), (FailureKind.CLOSED_PORT, False)])
+def test_one_link_is_enough_to_name_another_secret_unless_the_member_has_stopped_since(other, is_named):
+    reports = with_lines(OLD, OLD, OLD)
+    without("n3", reports, REFUSES)
+    reports["n2"].links[-1].hindrance = other
+
+    assert ("another secret" in examine(cluster_of(reports))[0].what) == is_named
