@@ -14,6 +14,7 @@ import pytest
 import raftkv
 import raftkv.testing
 from raftkv.client.transport.engine import Engine
+from raftkv.pb.early_progress import has_early_progress
 from tests.client.bad_network import relays_to
 from tests.needs import needs
 from tests.server.etcd_process import etcd_in
@@ -56,14 +57,14 @@ def test_quiet_mirrors_stay_young_beside_other_writes_and_a_watch_of_the_future(
             wait_until_current(second)
 
 
-def test_a_report_of_progress_is_no_change(kv):
-    prefix = uuid.uuid4().hex
-    with kv.mirror(f"{prefix}/") as mirror:
-        revision = mirror.revision
-        kv.put(prefix, "")
+def test_a_report_of_progress_is_no_change_but_advances_the_revision(kv):
+    prefix, changes = uuid.uuid4().hex, []
+    with kv.mirror(f"{prefix}/", on_change=changes.append) as mirror:
+        written = kv.put(prefix, "").revision
         wait_until_current(mirror)
 
-        assert mirror.revision == revision
+        assert changes == []
+        assert (mirror.revision >= written) is not has_early_progress(kv.status().version)
 
 
 def test_the_age_includes_the_time_for_which_a_change_is_in_flight(kv, endpoint):
