@@ -51,6 +51,7 @@ PACKAGES = {
     "runc": "Debian: runc",
     "strace": "Debian: strace",
     "systemd-analyze": "Debian: systemd",
+    "systemd-nspawn": "Debian: systemd-container",
     "unshare": "Debian: util-linux",
     "wine": "Debian: wine wine64",
 }

@@ -36,10 +36,7 @@ def stand_in() -> Path:
 def _build(folder: Path) -> None:
     root = folder / "root"
     shutil.rmtree(root, ignore_errors=True)
-    suite, *mirror = _debian_source()
-    packages = "--include=ca-certificates,netbase,tzdata"
-    # Its mounts end with the namespace, also if it is interrupted.
-    run(["unshare", "--mount", "debootstrap", "--variant=minbase", packages, suite, str(root), *mirror], folder)
+    bootstrap_debian(root, "ca-certificates,netbase,tzdata")
     place = [f"--prefix={root}/opt/python", "--relocate-prefix=/opt/python", "--always-copy"]
     run(["micromamba", "create", "-y", "-q", *place, "-c", "conda-forge", f"python={VERSION}", "pip"], folder)
     if authorities := ssl.get_default_verify_paths().cafile:  # The build must trust the proxies that this host trusts.
@@ -47,6 +44,15 @@ def _build(folder: Path) -> None:
         (root / "etc/pip.conf").write_text("[global]\ncert=/etc/pip-ca.crt\n")
     run(["tar", "--create", "--file=files.tar", f"--directory={root}", "."], folder)
     shutil.rmtree(root)
+
+
+def bootstrap_debian(root: Path, packages: str) -> None:
+    """Install a minimal Debian with these packages, which are separated by commas."""
+    suite, *mirror = _debian_source()
+    debootstrap = ["debootstrap", "--variant=minbase", f"--include={packages}", suite, str(root), *mirror]
+    run(
+        ["unshare", "--mount", *debootstrap], root.parent
+    )  # Its mounts end with the namespace, also after an interrupt.
 
 
 def _debian_source() -> list[str]:
