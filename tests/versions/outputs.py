@@ -297,12 +297,12 @@ def _use_a_client_certificate(observer: Observer, version: Version, directory: P
 
 def _use_logins(observer: Observer, version: Version, directory: Path) -> None:
     run = observer.run
-    run("secret create spare.secret")
-    run("secret add spare.secret")
-    run("secret retire spare.secret")
     with LocalCluster.temporary(nodes=1, proxy=False, secret=True, command=version.serve, parent=directory) as cluster:
         cluster.up()
         observer.cluster = cluster
         run("login create shop --prefix shop/ --role raftkv-monitor")
         run("login list -w json")
         run("login revoke shop -w json")
+        run("secret create spare.secret")
+        run("secret add spare.secret")
+        run("secret retire spare.secret")
