@@ -368,10 +368,14 @@ class _Explanation:
         """Return since when each voter hung, if a quorum did so until the first request for votes. The old leader had
         no quorum then, even if its record is missing.
         """
-        campaign = self._first_campaign()
+        # Voters that continue reconnect to the old leader, so `_first_campaign` can miss their request, or find a later one.
+        recent = (one for one in self._before if one.kind == "campaign" and one.at > self._stop_at - AFTER_S)
+        campaigns = filter(None, (self._first_campaign(), next(recent, None)))
+        campaign = min(campaigns, key=lambda one: one.at, default=None)
         if campaign is None or self._quorum_loss is not None:
             return {}
-        stalls = (one for one in self._before if one.kind == "held-up" and one.at > campaign.at - TOGETHER_S)
+        heard_at = campaign.at - (campaign.get("silent_ms") or 0) / 1000
+        stalls = (one for one in self._before if one.kind == "held-up" and one.at > heard_at - TOGETHER_S)
         since = {one.node: one.at - one.get("lag_ms", 0) / 1000 for one in stalls}
         voters = self._voters_at(campaign)
         found = {node: at for node, at in since.items() if node in voters - {self._old} and at < campaign.at - AFTER_S}

@@ -669,6 +669,20 @@ def test_a_leader_whose_followers_hung_is_not_reported_as_cut_off() -> None:
     )
 
 
+@pytest.mark.parametrize(("resumed_at", "is_the_cause"), [(20.0, True), (17.0, False)])
+def test_voters_that_hung_until_the_election_show_the_outage_although_they_reconnect(resumed_at, is_the_cause):
+    _, n2, n3 = led_by_n1()
+    for book in (n2, n3):
+        book.say(NOW + resumed_at, "held-up", 1, lag_ms=9000)
+    n2.say(NOW + 20.01, "campaign", 1, for_term=2, pre_vote=True, cause="leader gone", leader="n1", silent_ms=320)
+    n2.say(NOW + 20.05, "peer", 1, peer="n1", state="connected")
+    elect(NOW + 20.8, 2, n2, n3, leader="n1", silent_ms=190, heard_ms={"n1": 190})
+
+    failover = last(merged(n2, n3))
+
+    assert (failover.cause is Cause.NO_QUORUM, failover.outage_s > 9) == (is_the_cause, is_the_cause)
+
+
 @pytest.mark.long
 def test_a_restarted_leader_does_not_know_whether_others_led_while_it_was_down() -> None:
     n1, n2 = FlightRecordBuilder("n1"), FlightRecordBuilder("n2")
