@@ -64,8 +64,10 @@ def _state_of(statuses: Sequence[tuple[Status, float]]) -> dict[str, Any]:
 
 
 def in_words(cluster: Cluster) -> str:
-    """Return what would be lost with this site, and when a restore was last proven, with a line for each archive."""
-    return "\n".join(_line_of(state) for state in _states(cluster) if state["stored_at"])
+    """Return what would be lost with this site, and when a restore was last proven, with a line for each archive
+    that has no problem.
+    """
+    return "\n".join(_line_of(state) for state in _states(cluster) if state["stored_at"] and not state["problems"])
 
 
 def _line_of(state: dict[str, Any]) -> str:

@@ -41,7 +41,8 @@ def test_doctor_judges_the_report_of_a_backup(status: dict[str, object], expecte
 @pytest.mark.long
 def test_doctor_names_every_archive_that_can_be_restored() -> None:
     reports = healthy()
-    for status in ({}, {"archive": "s3://b", "stored_at": NOW - 4}, {"archive": "s3://none", "stored_at": 0}):
+    unusable = ({"archive": "s3://none", "stored_at": 0}, {"archive": "/moved", "problems": ["it is gone"]})
+    for status in ({}, {"archive": "s3://b", "stored_at": NOW - 4}, *unusable):
         reports["n2"].backups.add(**CURRENT | status)
 
     assert [line.partition(";")[0] for line in in_words(cluster_of(reports)).splitlines()] == [

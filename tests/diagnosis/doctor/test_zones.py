@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import re
 from copy import deepcopy
+from dataclasses import replace
 from itertools import combinations, product
 
 import pytest
@@ -85,6 +86,13 @@ def test_voter_without_a_zone_is_named_and_counts_as_lost_with_each_zone():
 
     assert cluster.fatal_zones == ["a", "b"]
     assert {found(cluster)[check].mend for check in ("zone", "no-zone")} == {"restart c1 with --zone ZONE"}
+
+
+def test_the_advice_to_wait_for_a_spare_is_given_once():
+    cluster = ZonedClusterModel.of("a1 b1 c1", "c2", down={"c1"}).cluster()
+    pods = tuple(replace(one, client_urls=(f"https://{one.name}.raftkv.default.svc:2379",)) for one in cluster.members)
+
+    assert found(replace(cluster, members=pods))["quorum"].mend.count("wait: ") == 1
 
 
 def test_absent_member_whose_zone_nobody_reports_is_to_be_started():
