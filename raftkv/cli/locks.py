@@ -117,7 +117,9 @@ def _called(member: ContenderInfo) -> str:
 
 def _rows(lock: LockInfo) -> Iterator[tuple[object, ...]]:
     kind = f"semaphore({lock.slots})" if lock.kind == "semaphore" else lock.kind
+    has_readers = any(one.is_shared for one in (*lock.holders, *lock.waiters))
     holding = [("leads" if lock.kind == "election" else "holds", one) for one in lock.holders]
     for state, one in (*holding, *((f"waits({place})", one) for place, one in enumerate(lock.waiters, 1))):
         duration = None if one.duration_s is None else timedelta(seconds=int(one.duration_s))
-        yield lock.name, kind, state, one.process, duration, one.lease, cut(one.value or "")
+        mode = "shared" if one.is_shared else "exclusive" if has_readers else ""
+        yield lock.name, kind, state, one.process, duration, one.lease, cut(one.value or mode)

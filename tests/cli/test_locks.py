@@ -79,6 +79,16 @@ def test_locks_lists_the_holder_and_the_waiters_in_order(call: Command, kv: Clie
     assert call("list", name) == Outcome(0, b"", b"no lock is held\n")
 
 
+def test_locks_tells_the_writer_of_a_shared_lock_from_its_readers(call: Command, kv: Client, name: str) -> None:
+    with kv.lease(600) as reader, kv.lease(600) as writer, kv.lease(600) as later:
+        for lease in (reader, writer, later):
+            kv.put(f"{name}/{lease.id:x}", sign(0, is_shared=lease is not writer), lease=lease)
+
+        rows = call("list", name).out.decode().splitlines()[1:]
+
+        assert [row.split()[-1] for row in rows] == ["shared", "exclusive", "shared"]
+
+
 def test_the_time_of_a_holder_does_not_include_its_wait(call: Command, kv: Client, name: str) -> None:
     first, second = kv.lock(name), kv.lock(name)
     first.acquire()

@@ -42,6 +42,7 @@ class ContenderInfo:
         duration_s: the time since then, by the local clock.
         lease: the ID of its lease, in hexadecimal.
         value: the beginning of a candidate's value.
+        is_shared: whether it is a reader.
     """
 
     process: str | None
@@ -50,6 +51,7 @@ class ContenderInfo:
     lease: str
     fencing_token: int
     value: str | None
+    is_shared: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -211,4 +213,5 @@ def _member(item: KeyValue, signature: Signature | None) -> ContenderInfo:
         lease=f"{item.lease:x}",
         fencing_token=item.create_revision,
         value=value if value and not signature else None,
+        is_shared=is_shared(item.value),
     )
