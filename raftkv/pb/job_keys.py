@@ -46,6 +46,12 @@ def queues_in(keys: Sequence[bytes]) -> tuple[list[bytes], bytes]:
     return [one.string[: one.start()] for one in found if one], following
 
 
+def failing_queues_in(keys: Sequence[bytes]) -> list[bytes]:
+    """Return the queue of each failed job among these keys."""
+    found = (_JOB.search(key) for key in keys if b"/failed" in key)
+    return [one.string[: one.start()] for one in found if one and not one["unfinished"]]
+
+
 def namespaces_in(keys: Sequence[bytes]) -> set[bytes]:
     """Return the namespaces that have the record of a schedule among these keys."""
     if _RECORDS not in b"".join(keys):

@@ -12,7 +12,7 @@ import asyncio
 import importlib
 import time
 from collections.abc import Awaitable, Callable, Generator, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
 from typing import Final, Generic, TypeVar
@@ -20,7 +20,7 @@ from typing import Final, Generic, TypeVar
 from raftkv.errors import RequestError
 from raftkv.node import Node
 from raftkv.pb.evictable import EVICTABLE_LEASES
-from raftkv.pb.job_keys import namespaces_in, queues_in, schedule_areas, schedule_of
+from raftkv.pb.job_keys import failing_queues_in, namespaces_in, queues_in, schedule_areas, schedule_of
 from raftkv.pb.key_queue_requests import end_of, name_of
 from raftkv.server.calls.ranges import READ_WEIGHT
 from raftkv.state.machine import StateMachine
@@ -30,8 +30,9 @@ from raftkv.state.mvcc.store import Store
 
 T = TypeVar("T")
 
-NAMES_MAX: Final = 1000
-"""A search ends when it has found more names."""
+NAMES_MAX: Final = 20_000
+"""A search ends when it has found more names. It bounds the memory, and the time to sort and to filter them."""
+NAMESPACES_MAX: Final = 1000
 KNOWN_QUEUES_MAX: Final = 100
 """Empty queues stay listed while there are at most this many queues, so that their metrics show zeros."""
 PAUSE_FACTOR: Final = 50
@@ -85,10 +86,14 @@ class Paced(Generic[T]):
 
 @dataclass(frozen=True, slots=True)
 class Names:
-    """The result of a search. `is_cut` is True if there are more than `NAMES_MAX`."""
+    """The result of a search. `is_cut` is True if there are more. `failing` are the queues that have failed jobs."""
 
     names: list[bytes]
     is_cut: bool
+    failing: frozenset[bytes] = frozenset()
+
+    def first(self, count: int) -> Names:
+        return replace(self, names=self.names[:count], is_cut=self.is_cut or len(self.names) > count)
 
 
 class Inventory:
@@ -106,14 +111,15 @@ class Inventory:
 
     async def _search_queues(self) -> tuple[Names, float]:
         namespaces: set[bytes] = set()
-        found, spent_s = await _search(self._node, partial(_queues, namespaces))
+        failing: set[bytes] = set()
+        found, spent_s = await _search(self._node, partial(_queues, namespaces, failing))
         self._namespaces = namespaces
         # A search can miss a queue whose jobs are short every time, so the store also records the queues in use.
         take_used = partial(StateMachine.inspect, read=lambda store: store.derived.free_jobs.take_used_queues())
         used = await self._node.read_local(take_used, timeout_s=STEP_S)
         known = list(dict.fromkeys([*found.names, *used, *self._known_queues]))
         self._known_queues = known[: max(KNOWN_QUEUES_MAX, len(found.names))]
-        return Names(sorted(self._known_queues), found.is_cut), spent_s
+        return Names(sorted(self._known_queues), found.is_cut, frozenset(failing)), spent_s
 
     async def _search_schedules(self) -> tuple[Names, float]:
         await self.queues.poll(NAMESPACES_WAIT_S)
@@ -158,13 +164,15 @@ async def _search(node: Node, search: Callable[[Store], Steps]) -> tuple[Names, 
     return Names(sorted(names[:NAMES_MAX]), len(names) > NAMES_MAX), spent_s
 
 
-def _queues(namespaces: set[bytes], store: Store) -> Steps:
-    """Yield the queues, and add the namespaces with schedules to `namespaces`."""
+def _queues(namespaces: set[bytes], failing: set[bytes], store: Store) -> Steps:
+    """Yield the queues. Add those with failed jobs to `failing`, and the namespaces with schedules to `namespaces`."""
     start: bytes | None = b""
     while start is not None:
         piece, start = select_slice(store, start, None, store.revision, SLICE_KEYS)
         names, after_backlog = queues_in(piece.keys)
-        if len(namespaces) <= NAMES_MAX:
+        if names:
+            failing.update(failing_queues_in(piece.keys))
+        if len(namespaces) <= NAMESPACES_MAX:
             namespaces.update(namespaces_in(piece.keys))
         # Skip the remaining jobs of a queue that was just found.
         start = start and max(start, after_backlog)

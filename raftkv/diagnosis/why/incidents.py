@@ -13,6 +13,9 @@ from dataclasses import dataclass, replace
 from raftkv.diagnosis.why.explanation import AFTER_S, Cause, Failover, Leadership, explain, members_listed
 from raftkv.diagnosis.why.timeline import Timeline, TimelineEvent
 
+REFUSES = "refuses"
+"""Replaces `died` on the live page of a minority, which cannot tell that from a firewall."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Absence:

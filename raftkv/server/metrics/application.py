@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T", "QueueSummary", "StoredSchedule")
 
+SURVEYED_MAX: Final = 1000
+"""Maximum number of queues, and of schedules, that the metrics cover. Each costs a read."""
 LABELLED_MAX: Final = 100
 """Maximum number of queues, and of schedules, that have their own label."""
 LABEL_CHARACTERS_MAX: Final = 200
@@ -104,6 +106,7 @@ class ApplicationCollector(Collector):
         queues, schedules = await self._inventory.queues.poll(None), await self._inventory.schedules.poll(None)
         if queues is None or schedules is None:
             raise Unavailable("the node could not search its store", outcome=Outcome.NOT_APPLIED)
+        queues, schedules = queues.first(SURVEYED_MAX), schedules.first(SURVEYED_MAX)
         survey = Survey({"queues": queues.is_cut, "schedules": schedules.is_cut})
         if not (queues.names or schedules.names):
             return survey, 0.0

@@ -13,7 +13,7 @@
 
 The page has no build step. Stored data is inserted as text, never as markup, and the content security policy allows
 only the page's own files. The node asks the other members at their peer ports. If it fails, the page switches to
-another node, and takes its login along in a form: `POST /page/continue`.
+another node, and takes its login along in a form: `POST /page/continue`, or `POST /page/leave` to log out there.
 
 Limit: the page cannot switch to a node whose client URL the browser cannot reach, or whose certificate it does not
 trust. The command `raftkv page` (`raftkv.cli.page`) has no such limit.

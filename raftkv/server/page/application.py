@@ -8,6 +8,7 @@ unless the user may read its keys. Keys and names that are sent back to the node
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import json
 from collections.abc import Awaitable, Callable
@@ -22,6 +23,7 @@ from raftkv.pb.folders import Entry, Listing
 from raftkv.pb.key_ranges import WHOLE_END, prefix_end
 from raftkv.pb.rpc_pb2 import RangeRequest, RangeResponse
 from raftkv.server import Sources
+from raftkv.server.auth.call_authorization import Authorization
 from raftkv.server.inventory import MALFORMED, Inventory, Names, Paced, Steps, import_client, walk
 from raftkv.state.mvcc.selection import SLICE_KEYS, select_slice
 from raftkv.state.mvcc.store import Store
@@ -33,7 +35,10 @@ T = TypeVar("T")
 Json = dict[str, Any]
 
 ENTRIES_MAX: Final = 100
-ROWS_MAX: Final = 200
+ROWS_MAX: Final = 100
+"""Each row costs a few reads, which take more time than the search for its name. The others are found by a filter."""
+READS_MAX: Final = 1000
+"""Names that are read for one table. Some yield no row, such as a lock that has been released."""
 FAILED_JOBS: Final = 50
 LOCK_MEMBERS: Final = 20
 COUNT_MAX: Final = 800
@@ -44,6 +49,8 @@ VALUE_BYTES_MAX: Final = 1000
 SEARCH_STEPS: Final = 200
 """The browser continues a longer search with another request, so a search that nobody awaits ends soon."""
 NAMES_WAIT_S: Final = 2.0
+NAMES_AT_ONCE: Final = 1000
+"""Names that are filtered before the event loop runs other work."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,9 +60,10 @@ class Question:
     Attributes:
         name: a prefix, or the name of a queue.
         after: the entry after which a listing continues.
-        text: the text to search, or the ID of a job.
+        text: the text to search in names, or the ID of a job.
         revision: the revision to read; for failed jobs, the last one at which they may have failed. 0 means now.
         count: how many failed jobs, or holders and waiters of a lock, to list; 0 for the usual number.
+        is_failing: whether to list only the queues that have failed jobs.
     """
 
     name: bytes
@@ -63,6 +71,7 @@ class Question:
     text: str
     revision: int
     count: int
+    is_failing: bool
 
     @staticmethod
     def parse(body: bytes) -> Question:
@@ -71,7 +80,8 @@ class Question:
             name, after = (base64.b64decode(asked.get(field, ""), validate=True) for field in ("name", "after"))
             numbers = RangeRequest(revision=asked.get("revision", 0), limit=asked.get("count", 0))
             revision, count = max(0, numbers.revision), min(max(0, numbers.limit), COUNT_MAX)
-            return Question(name, after, asked.get("text", "").encode().decode(), revision, count)
+            text = asked.get("text", "").encode().decode()
+            return Question(name, after, text, revision, count, asked.get("is_failing") is True)
         except MALFORMED:
             expected = '{"name": BASE64, "after": BASE64, "text": TEXT, "revision": NUMBER, "count": NUMBER}'
             raise InvalidArgument(f"invalid request; expected: {expected}") from None
@@ -80,10 +90,11 @@ class Question:
 class Application:
     """Answers one request of the page. It is also the client's `Requester`, with the permissions of `call`."""
 
-    def __init__(self, sources: Sources, inventory: Inventory, call: Call) -> None:
+    def __init__(self, sources: Sources, inventory: Inventory, call: Call, authorization: Authorization) -> None:
         self._sources = sources
         self._inventory = inventory
         self._call = call
+        self._authorization = authorization
 
     async def send(self, operation: Operation[T], timeout: float | None) -> T:
         # `otherwise` is the equivalent in etcd's API of an operation that only raftkv has.
@@ -138,24 +149,65 @@ class Application:
         keys, _ = await walk(self._sources.node, steps, ENTRIES_MAX)
         return _listed([Entry(key, is_folder=False) for key in keys], counted.count, next(iter(searched), None))
 
-    async def queues(self, _asked: Question) -> Json:
+    async def queues(self, asked: Question) -> Json:
         await import_client()
         from raftkv.client.scheduling.queue_survey import summary_of
 
-        return await _table(self._inventory.queues, lambda name: summary_of(self, name))
+        return await self._table(self._inventory.queues, asked, lambda name: summary_of(self, name))
 
-    async def schedules(self, _asked: Question) -> Json:
+    async def schedules(self, asked: Question) -> Json:
         await import_client()
         from raftkv.client.scheduling.registry import stored_schedule
 
-        return await _table(self._inventory.schedules, lambda name: stored_schedule(self, name))
+        return await self._table(self._inventory.schedules, asked, lambda name: stored_schedule(self, name))
 
     async def locks(self, asked: Question) -> Json:
         await import_client()
         from raftkv.client.coordination.lock_listing import read_lock
 
         members_max = asked.count or LOCK_MEMBERS
-        return await _table(self._inventory.locks, lambda name: read_lock(self, name, members_max=members_max))
+        return await self._table(
+            self._inventory.locks, asked, lambda name: read_lock(self, name, members_max=members_max)
+        )
+
+    async def _table(self, search: Paced[Names], asked: Question, describe: Callable[[bytes], Awaitable[Any]]) -> Json:
+        """Describe the first names that contain the text, and that the user may read.
+
+        If there are too many, queues with failed jobs come first. `has_all_failing` says whether the rows include all
+        of those, and `is_searched` whether the node knows all names. `rows` is None until the first search has ended.
+        """
+        if (found := await search.poll(NAMES_WAIT_S)) is None:
+            return {"rows": None}
+        names = await self._matching(sorted(found.failing) if asked.is_failing else found.names, asked.text)
+        if len(names) > ROWS_MAX and found.failing:
+            names.sort(key=lambda name: name not in found.failing)
+        rows: list[Json] = []
+        left_out = None
+        for position, name in enumerate(names):
+            if len(rows) == ROWS_MAX or position == READS_MAX:
+                left_out = name
+                break
+            with suppress(PermissionDenied, *MALFORMED):
+                if (described := await describe(name)) is not None:
+                    rows.append(asdict(described) | {"key": _base64(name)})
+        return {
+            "rows": rows,
+            "is_cut": found.is_cut or left_out is not None,
+            "is_searched": not found.is_cut,
+            "has_all_failing": not found.is_cut and left_out not in found.failing,
+        }
+
+    async def _matching(self, names: list[bytes], text: str) -> list[bytes]:
+        """Other users' names are dropped first, or `is_cut` would reveal which texts they contain."""
+        reads = self._sources.machine.records.users.rights_of(self._authorization.recheck()).reads
+        text = text.casefold()
+        found: list[bytes] = []
+        for first in range(0, len(names), NAMES_AT_ONCE):
+            part = names[first : first + NAMES_AT_ONCE]
+            matching = [name for name in part if text in _folded(name)] if text else part
+            found += [name for name in matching if reads.holds(name) or reads.holds(name + b"/jobs/")]
+            await asyncio.sleep(0)
+        return found
 
     async def failed(self, asked: Question) -> Json:
         """List the jobs of a queue that have failed last, the newest first."""
@@ -178,7 +230,15 @@ class Application:
             | {"value": _base64(_beginning(job.value)), "value_bytes": len(job.value)}
             for job, _ in filter(None, found)
         ]
-        return {"rows": rows, "count": newest.count, "is_cut": newest.more, "revision": newest.header.revision}
+        later = RangeRequest(key=request.key, range_end=request.range_end, keys_only=True, limit=1)
+        later.min_mod_revision = asked.revision + 1
+        return {
+            "rows": rows,
+            "count": newest.count,
+            "is_cut": newest.more,
+            "has_newer": bool(asked.revision and (await self._range(later, 0)).kvs),
+            "revision": newest.header.revision,
+        }
 
     async def retry(self, asked: Question) -> Json:
         """Retry a failed job, unless one that has failed after the revision has taken its place."""
@@ -236,20 +296,6 @@ QUESTIONS: Final[dict[str, Callable[[Application, Question], Awaitable[Json]]]] 
     "delete-failed": Application.delete_failed,
 }
 """The methods by the last part of their path."""
-
-
-async def _table(search: Paced[Names], describe: Callable[[bytes], Awaitable[Any]]) -> Json:
-    """Describe the names that the user may read. `rows` is None until the first search has ended."""
-    if (found := await search.poll(NAMES_WAIT_S)) is None:
-        return {"rows": None}
-    rows: list[Json] = []
-    for name in found.names:
-        if len(rows) == ROWS_MAX:
-            return {"rows": rows, "is_cut": True}
-        with suppress(PermissionDenied, *MALFORMED):
-            if (described := await describe(name)) is not None:
-                rows.append(asdict(described) | {"key": _base64(name)})
-    return {"rows": rows, "is_cut": found.is_cut}
 
 
 def _listed(entries: list[Entry], count: int, searched: bytes | None) -> Json:

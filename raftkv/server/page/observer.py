@@ -12,15 +12,15 @@ import json
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from raftkv.diagnosis.doctor.cluster import Answer, Trouble, ask_again_at, assembled
 from raftkv.diagnosis.doctor.summary import summary
 from raftkv.diagnosis.why import narration
 from raftkv.diagnosis.why.as_json import absence_as_json, event_as_json, exchange_as_json, failover_as_json
-from raftkv.diagnosis.why.explanation import Failover
-from raftkv.diagnosis.why.incidents import absences, failovers
+from raftkv.diagnosis.why.explanation import Cause, Failover
+from raftkv.diagnosis.why.incidents import REFUSES, absences, failovers
 from raftkv.diagnosis.why.timeline import Record, merge, record_in
 from raftkv.errors import RequestError
 from raftkv.pb import flight_pb2, paths, report_pb2
@@ -54,14 +54,16 @@ class FailoverExplanations:
         self._records: dict[NodeId, Record] = {}
         self._events: dict[NodeId, int] = {}
         self._answering: set[NodeId] = set()
+        self._had_quorum = True
         self._told = NOTHING
 
-    async def tell(self, events: Mapping[NodeId, int]) -> bytes:
+    async def tell(self, events: Mapping[NodeId, int], *, has_quorum: bool) -> bytes:
         """Return all failovers as JSON. `events` has the number of events that each available member has recorded."""
         changed = [node for node, count in events.items() if self._events.get(node) != count]
         found = await asyncio.gather(*map(self._read, changed))
         read = {node: record for node, record in zip(changed, found, strict=True) if record is not None}
-        if read or self._answering != events.keys():
+        if read or self._answering != events.keys() or self._had_quorum != has_quorum:
+            self._had_quorum = has_quorum
             self._answering = set(events)
             self._records |= read
             self._events |= {node: events[node] for node in read}
@@ -69,7 +71,7 @@ class FailoverExplanations:
             records = [record for node, record in self._records.items() if node in there]
             current = [record for node, record in self._records.items() if node in events]
             # Use another thread, because even 10 ms on the event loop would delay heartbeats.
-            self._told = await asyncio.to_thread(_tell, records, current)
+            self._told = await asyncio.to_thread(_tell, records, current, has_quorum=has_quorum)
         return self._told
 
     async def _read(self, member: NodeId) -> Record | None:
@@ -82,20 +84,30 @@ class FailoverExplanations:
         return record_in(answer, source=answer.name, asked_at=asked_at, answered_at=time.time())
 
 
-def _tell(records: list[Record], current: list[Record]) -> bytes:
+def _tell(records: list[Record], current: list[Record], *, has_quorum: bool) -> bytes:
     """Only the `current` records show whether there is a leader now."""
     timeline = merge(records)
     found = failovers(timeline)
     if len(current) < len(records) and all(one.leader for one in found):
         found += [one for one in failovers(merge(current)) if not one.leader]
+    away = absences(timeline, found)
+    if not has_quorum:  # The others might serve: a firewall refuses connections just as a dead member's host does.
+        here = tuple(sorted(merge(current).nodes))
+        found = [_without_death(one, here) for one in found]
+        away = [replace(one, how=REFUSES) if one.how == "died" and one.back_at is None else one for one in away]
     told = {
         "failovers": [failover_as_json(one) | {"events": _events(one)} for one in found[-EXPLANATIONS_MAX:]],
-        "absences": [absence_as_json(one) for one in absences(timeline, found)[-EXPLANATIONS_MAX:]],
+        "absences": [absence_as_json(one) for one in away[-EXPLANATIONS_MAX:]],
         "exchanges": [exchange_as_json(one) for one in timeline.events if one.kind in narration.REPAIRS][
             -EXPLANATIONS_MAX:
         ],
     }
     return json.dumps(told, separators=(",", ":")).encode()
+
+
+def _without_death(failover: Failover, here: tuple[str, ...]) -> Failover:
+    is_doubtful = failover.cause is Cause.DIED and not failover.leader and failover.previous not in here
+    return replace(failover, cause=Cause.SILENT, minority=here) if is_doubtful else failover
 
 
 def _events(failover: Failover) -> list[dict[str, Any]]:
@@ -170,7 +182,8 @@ class Observer:
             member["client_urls"] = list(elsewhere.get(int(member["id"], 16), member["client_urls"]))
         # `memories` is the summary of a member's flight record.
         events = {node: answer.report.memories.events for node, answer in answers.items()}
-        return View(now, json.dumps(shown, separators=(",", ":")).encode(), await self._stories.tell(events))
+        stories = await self._stories.tell(events, has_quorum=shown["has_quorum"])
+        return View(now, json.dumps(shown, separators=(",", ":")).encode(), stories)
 
     async def _ask(self, member: NodeId, timeout_s: float) -> Answer | Trouble:
         """Return a member's report, or the reason and the kind of the failure."""

@@ -15,8 +15,7 @@ import pytest
 import raftkv
 from raftkv.client.scheduling.periods import RunState
 from raftkv.client.scheduling.registry import PREFIX, Registration
-from raftkv.server.inventory import NAMES_MAX
-from raftkv.server.metrics.application import LABELLED_MAX
+from raftkv.server.metrics.application import LABELLED_MAX, SURVEYED_MAX
 from tests.server.gateway.http import Http
 from tests.server.metrics.test_metrics import samples_of, value
 from tests.server.process import servers_in
@@ -109,13 +108,13 @@ def test_without_the_flag_metrics_have_no_names_but_show_one_unattended_queue(tm
 
 def test_the_number_of_series_is_bounded_and_a_truncation_is_reported(tmp_path: Path) -> None:
     with node(tmp_path, "--metrics-names") as (kv, http):
-        kv.put_many({f"q{number}/failed.notes/a": "{}" for number in range(NAMES_MAX + 1)})
-        kv.put_many({f"q{number}/failed/a": "" for number in range(NAMES_MAX + 1)})
+        kv.put_many({f"q{number}/failed.notes/a": "{}" for number in range(SURVEYED_MAX + 1)})
+        kv.put_many({f"q{number}/failed/a": "" for number in range(SURVEYED_MAX + 1)})
 
         wait_for(lambda: series(http, "raftkv_queue_jobs"))
 
         failed = {queue: count for (queue, state), count in series(http, "raftkv_queue_jobs").items() if count}
-        assert (len(failed), sum(failed.values())) == (LABELLED_MAX + 1, NAMES_MAX)
+        assert (len(failed), sum(failed.values())) == (LABELLED_MAX + 1, SURVEYED_MAX)
         assert series(http, "raftkv_application_truncated") == {("queues",): 1, ("schedules",): 0}
 
 

@@ -288,8 +288,10 @@ def test_a_user_sees_and_changes_only_what_its_roles_allow(tmp_path: Path) -> No
             return http.post(f"/page/{what}", {"name": b64(name), "text": "job"}, bob)
 
         for what, name in (("queues", "bob/mails"), ("schedules", "bob/report"), ("locks", "bob/lock")):
-            wait_for(lambda what=what: ask(what).json["rows"])
-            assert [row["name"] for row in ask(what).json["rows"]] == [name]
+            wait_for(lambda what=what: http.post(f"/page/{what}", {}, bob).json["rows"])
+            assert [row["name"] for row in http.post(f"/page/{what}", {}, bob).json["rows"]] == [name]
+            hidden = http.post(f"/page/{what}", {"text": "secret"}, bob).json
+            assert (hidden["rows"], hidden["is_cut"]) == ([], False)
             assert http.post(f"/page/{what}", {}).status == 401
         for what in ("folder", "search", "failed"):
             assert [ask(what, name).status for name in (b"bob/mails", b"secret/mails", b"")] == [200, 403, 403]

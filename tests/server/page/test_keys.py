@@ -137,6 +137,8 @@ def test_a_key_is_deleted_after_a_confirmation_and_can_be_restored(kv, browser, 
     browser.click("#delete")
     kv.put("doomed/a", "2")
     browser.answer(yes=True)
+    browser.see("#question", "Not deleted")
+    browser.answer(yes=False)
     browser.see("#key", "Not deleted: the key has changed")
     browser.click("#delete")
     browser.answer(yes=True)
@@ -458,3 +460,80 @@ def test_a_byte_and_the_text_of_its_escape_are_different_names(kv, browser, visi
 
     browser.see("#count", "3 keys")
     assert browser.texts("#keys li") == [r"\x5cxff", r"a\b", r"\xff"]
+
+
+def test_a_key_that_keeps_changing_can_be_overwritten_and_deleted(kv, browser, visit):
+    def confirm_after_a_change(button):
+        browser.see("#yes", button)
+        kv.increment("ticking")
+        browser.answer(yes=True)
+
+    kv.increment("ticking")
+    visit("key=ticking")
+    browser.click("#edit")
+    browser.type("00")
+    kv.increment("ticking")
+    browser.click("#save")
+    confirm_after_a_change("Save anyway")
+    confirm_after_a_change("Overwrite any version")
+    browser.see("#key [role=status]", "Saved")
+    assert kv.get("ticking").text == "100"
+
+    browser.click("#delete")
+    confirm_after_a_change("^Delete$")
+    confirm_after_a_change("Delete any version")
+
+    browser.see("#key", "has been deleted")
+
+
+def test_deleting_any_version_spares_a_key_that_was_created_again(kv, browser, visit):
+    kv.put("reborn", "1")
+    visit("key=reborn")
+    browser.click("#delete")
+    kv.put("reborn", "2")
+    browser.answer(yes=True)
+    browser.see("#yes", "Delete any version")
+    kv.delete("reborn")
+    kv.put("reborn", "new")
+
+    browser.answer(yes=True)
+
+    browser.see("#key", "Not deleted")
+    assert kv.get("reborn").text == "new"
+
+
+def test_text_that_is_typed_during_a_save_stays_in_the_editor(kv, browser, visit):
+    visit("")
+    browser.click("#create")
+    browser.type("typed\ue004first")  # Tab
+
+    browser.run("editor.requestSubmit(); editor.querySelector('textarea').value += ' second'")
+
+    browser.see("#editor", "not what you have typed since")
+    assert kv.get("typed").text == "first"
+    browser.click("#save")
+    browser.see("#key [role=status]", "Saved")
+    assert kv.get("typed").text == "first second"
+
+
+LARGE = ",".join(f'"field{number}":{number}' for number in range(12_000))
+
+
+@pytest.mark.parametrize(
+    ("earlier", "later", "shown"),
+    [
+        ("a\r\nb\r\n", "a\nc\n", r"^… the line ends change from CRLF to LF\n  a\n- b\n\+ c"),
+        (f'{{{LARGE},"z":1}}', f'{{{LARGE},"z":2}}', r'\n-   "z": 1\n\+   "z": 2\n'),
+        ("x" * 9000 + "old", "x" * 9000 + "new", r"^- …x{200}old\n\+ …x{200}new"),
+        (b"\xff" * 10**6, b"\xff" * 99 + b"\xfe" * 10**6, r"after 99 bytes\n- \\xff.*\n\+ \\xfe"),
+    ],
+    ids=["line ends", "large JSON", "long line", "binary"],
+)
+def test_a_comparison_shows_what_has_changed_and_little_else(kv, browser, visit, earlier, later, shown):
+    first = kv.put(f"compared/{len(earlier)}", earlier).revision
+    kv.put(f"compared/{len(earlier)}", later)
+    visit(f"key=compared/{len(earlier)}")
+
+    browser.click(f"#version-{first}")
+
+    assert len(browser.see("#key .value", shown)) < 3000

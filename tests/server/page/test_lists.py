@@ -14,10 +14,18 @@ import raftkv
 from raftkv.client.coordination.signatures import sign
 from raftkv.server.page.routes import WATCHING_MAX
 from tests.needs import needs
+from tests.server.gateway.http import Http
 from tests.server.process import servers_in
 from tests.support import WAIT_S, wait_for
 
 pytestmark = [pytest.mark.long, needs("chromium", "chromedriver")]
+LAST_SECOND = """
+    const real = fetch;
+    fetch = async (url, options) => {
+        const answer = await real(url, options);
+        return url.endsWith("timetolive") ? Response.json({ ...(await answer.json()), TTL: undefined }) : answer;
+    }"""
+"""JSON leaves out a TTL of 0."""
 
 
 @pytest.fixture(scope="module")
@@ -142,3 +150,42 @@ def test_a_page_too_many_says_so_and_continues_when_there_is_room(kv, browser, v
         assert browser.texts("#lost") == []
 
     browser.see("#contact", "served by")
+
+
+def test_a_queue_beyond_the_table_can_be_found_and_its_failed_jobs_count(kv, browser, visit):
+    job = "0000000000000001-00000000"
+    for first in range(0, 1200, 100):
+        kv.put_many({f"many/Q{number:04}/jobs/{job}": "" for number in range(first, first + 100)})
+    kv.delete(prefix="flood/")
+    kv.put(f"many/Q1150/failed/{job}", "")
+    http = Http(f"http://{kv.endpoints[0]}")
+    wait_for(lambda: "Q1150" in http.post("/page/queues", {"is_failing": True}).text)
+    visit("queues")
+    browser.see("#attention", "^1 failed job in many/Q1150$")
+    assert browser.texts("#queues td.key")[:2] == ["many/Q1150", "many/Q0000"]
+
+    browser.click("#queues input")
+    browser.type("q1199\ue007")  # Enter
+
+    browser.wait(lambda: browser.texts("#queues td.key") == ["many/Q1199"], "only the match")
+    assert browser.url.endswith("#queues?queues=q1199")
+    assert browser.texts("#attention") == ["1 failed job in many/Q1150"]
+
+    for first in range(0, 300, 100):
+        kv.put_many({f"many/Q{number:04}/failed/{job}": "" for number in range(first, first + 100)})
+    wait_for(lambda: not http.post("/page/queues", {"is_failing": True}).json["has_all_failing"])
+    browser.hit("Enter")
+    browser.see("#attention", "At least 100 failed jobs in 100 queues. Not all queues were checked")
+    kv.delete(prefix="many/")
+
+
+def test_a_lease_is_found_by_the_id_that_the_commands_print_also_in_its_last_second(kv, browser, visit):
+    Http(f"http://{kv.endpoints[0]}").post("/v3/lease/grant", {"ID": 0xABC, "TTL": 600})
+    with kv.lease(600):
+        visit("leases?leases=0000000000000ABC")
+        browser.wait(lambda: browser.texts("#leases td.key") == ["0000000000000abc"], "only the match")
+
+        browser.run(LAST_SECOND)
+        browser.click("#leases form button")
+
+        browser.see("#leases tbody tr", "abc.*a moment")

@@ -354,3 +354,39 @@ def test_a_login_survives_a_failover_and_ends_at_both_members(browser: Browser, 
 @pytest.mark.long
 def test_metrics_show_the_last_drill_without_a_login(guarded: str) -> None:
     assert "raftkv_last_drill_passed_timestamp_seconds 200.0" in Http(guarded).get("/metrics").text
+
+
+@needs("chromium", "chromedriver")
+def test_a_login_outlives_a_reload_but_does_not_lie_behind_the_back_button(browser: Browser, guarded: str) -> None:
+    browser.go(guarded)
+    log_in(browser, ROOT)
+    browser.see("#user", "root")
+    browser.run("document.querySelector('#user').textContent = ''; location.reload()")
+    browser.see("#user", "root")
+    browser.go(guarded.replace("127.0.0.1", "localhost"))
+    browser.see("#login", "user")
+
+    browser.run("history.back()")
+
+    browser.wait(lambda: "127.0.0.1" in browser.url, "the earlier page")
+    browser.see("#login", "user")
+    assert "secret" not in browser.run("return document.body.textContent")
+
+
+@needs("chromium", "chromedriver")
+def test_a_log_out_at_a_hanging_member_reaches_another(browser: Browser, tmp_path: Path) -> None:
+    with LocalCluster.temporary(proxy=False, parent=tmp_path) as cluster:
+        cluster.up()
+        enable_auth(Http(url_of(cluster, "n1")))
+        browser.go(url_of(cluster, "n1"))
+        log_in(browser, ROOT)
+        browser.see("#since", "3 of 3 voters available")
+        token = token_of(browser)
+        cluster.pause("n1")
+
+        browser.click("#log-out")
+
+        wait_for(lambda: status_with(token, url_of(cluster, "n2")) == 401)
+        browser.see("#login", "user")
+        assert token not in " ".join(browser.history())
+        cluster.resume("n1")

@@ -3,6 +3,7 @@
 //     #keys?folder=app/&search=db&revision=120&key=app/db/host
 //
 // Names are percent-encoded bytes. Without `folder`, the list shows the folder of the key.
+// The filter of a table has the name of its section: #queues?queues=mail
 
 import { byId } from "./dom.js";
 import { claimHistoryEntry, historyMark } from "./login.js";
@@ -10,6 +11,7 @@ import { scrollToSection, sectionInView } from "./position.js";
 import { fromBase64, toBase64 } from "./text.js";
 
 const SLASH = 0x2f;
+const TABLES = ["queues", "locks", "schedules", "leases"];
 const utf8 = (text) => new TextEncoder().encode(text);
 
 export const folderOf = (bytes) => bytes.subarray(0, bytes.lastIndexOf(SLASH) + 1);
@@ -31,21 +33,24 @@ function parsed(fragment) {
   const text = (name) => new TextDecoder().decode(fields.get(name));
   const key = toBase64(fields.get("key") ?? []);
   const folder = fields.has("folder") ? toBase64(fields.get("folder")) : folderOfKey(key);
-  return { section, folder, search: text("search"), revision: /^\d{1,15}$/.test(text("revision")) ? Number(text("revision")) : 0, key };
+  const filters = Object.fromEntries(TABLES.map((name) => [name, text(name)]));
+  return { ...filters, section, folder, search: text("search"), revision: /^\d{1,15}$/.test(text("revision")) ? Number(text("revision")) : 0, key };
 }
 
-function fragmentOf({ section, folder, search, revision, key }) {
+function fragmentOf({ section, folder, search, revision, key, ...filters }) {
   const fields = [
     folder !== folderOfKey(key) && `folder=${encoded(fromBase64(folder))}`,
     search && `search=${encoded(utf8(search))}`,
     revision && `revision=${revision}`,
     key && `key=${encoded(fromBase64(key))}`,
+    ...TABLES.map((name) => filters[name] && `${name}=${encoded(utf8(filters[name]))}`),
   ].filter(Boolean);
   return `#${section}${fields.length ? "?" : ""}${fields.join("&")}`;
 }
 
 let current = null;
 let follower = null;
+const filterFollowers = new Map();
 
 export const place = () => current;
 
@@ -71,7 +76,28 @@ export function followAddress({ show, mayMove }) {
     arrive(next);
   });
   scrollToSection(byId(current.section));
+  showFilters(null);
   show(current, null);
+}
+
+/** Connect the filter of a table to the address. `read()` is called when it is submitted, or has changed. */
+export function followFilter(table, read) {
+  const form = byId(table).querySelector("form");
+  filterFollowers.set(table, read);
+  form.addEventListener("submit", (event) => {
+    event.preventDefault();
+    const text = form.elements[0].value;
+    if (text === current[table]) read();
+    else go({ section: table, [table]: text });
+  });
+}
+
+function showFilters(earlier) {
+  for (const [table, read] of filterFollowers) {
+    if (current[table] === (earlier?.[table] ?? "")) continue;
+    byId(table).querySelector("form input").value = current[table];
+    read();
+  }
 }
 
 /** Change parts of the place, with an entry in the browser's history. Returns whether the page has moved. */
@@ -86,5 +112,6 @@ export function go(changes) {
 function arrive(next) {
   const earlier = current;
   current = next;
+  showFilters(earlier);
   follower.show(next, earlier);
 }

@@ -1,5 +1,6 @@
 // Queues, locks and schedules. A table is requested while its section is visible; the queues also now and then, for the top of the page.
 
+import { followFilter, place } from "./address.js";
 import { byId, count, counted, duration, element, keepStill, say, time } from "./dom.js";
 import { chooseQueue, showFailed } from "./failed.js";
 import { Part } from "./parts.js";
@@ -17,15 +18,24 @@ class Table {
   constructor(name, { none, command, cells, decorate = () => {}, onDrawn = () => {}, unseenAgainMs = Infinity }) {
     Object.assign(this, { name, none, command, cells, decorate, onDrawn, section: byId(name), asks: 0, question: {} });
     this.part = new Part(this.section, () => this.read(), { unseenAgainMs, isEager: unseenAgainMs < Infinity });
+    followFilter(name, () => this.part.readNow());
   }
 
   async read() {
     const ask = ++this.asks;
-    const { rows, is_cut: isCut } = await post(`/page/${this.name}`, this.question);
+    const text = place()[this.name];
+    const found = await post(`/page/${this.name}`, { ...this.question, text });
     if (ask !== this.asks) return;
-    this.draw(rows ?? [], isCut);
-    say(this.section.querySelector(".note"), !rows ? "Searching the keys." : isCut ? `There are more; ${this.command} shows all.` : rows.length ? "" : this.none);
-    await this.onDrawn(rows ?? [], isCut);
+    this.draw(found.rows ?? [], found.is_cut);
+    say(this.section.querySelector(".note"), this.noteOn(found, text));
+    await this.onDrawn(found, text);
+  }
+
+  noteOn({ rows, is_cut: isCut, is_searched: isSearched }, text) {
+    if (!rows) return "Searching the keys.";
+    if (!isCut) return rows.length ? "" : text ? "No name contains this text." : this.none;
+    if (!isSearched) return `There are more than this page can search; ${this.command} shows all.`;
+    return `There are more than these ${count(rows.length)}. Search for part of a name, or run ${this.command}.`;
   }
 
   draw(rows, isCut) {
@@ -38,6 +48,8 @@ class Table {
       this.decorate(line, row);
     };
     const isBeyond = (row) => isCut && atob(row.key) > atob(rows.at(-1)?.key ?? "");
+    if (this.filter !== place()[this.name]) table.tBodies[0].replaceChildren(); // Rows under the pointer would stay, struck out.
+    this.filter = place()[this.name];
     keepStill(table.tBodies[0], rows, (row) => row.key, () => element("tr", {}, headings.map(cell)), update, isBeyond);
   }
 }
@@ -53,18 +65,22 @@ const queues = new Table("queues", {
     button.hidden = !queue.counts.failed;
     cell.firstChild.hidden = !button.hidden;
   },
-  async onDrawn(rows, isCut) {
-    showFailedCount(rows.filter((queue) => queue.counts.failed), isCut);
+  async onDrawn(found, text) {
     if (queues.part.isSeen) await showFailed();
+    showFailedCount(text ? await post("/page/queues", { is_failing: true }) : found);
   },
   unseenAgainMs: UNSEEN_AGAIN_MS,
 });
 
-function showFailedCount(failing, isCut) {
+/** Show the failed jobs of all queues at the top of the page. */
+function showFailedCount({ rows, is_cut: isCut, has_all_failing: hasAll }) {
+  const failing = (rows ?? []).filter((queue) => queue.counts.failed);
   const total = failing.reduce((sum, queue) => sum + queue.counts.failed, 0);
   const where = failing.length === 1 ? visibleText(failing[0].name) : counted(failing.length, "queue");
-  byId("attention").hidden = !total;
-  say(byId("attention").firstChild, `${isCut ? "At least " : ""}${counted(total, "failed job")} in ${where}`);
+  const isPartial = isCut && !hasAll;
+  const jobs = `${counted(total, "failed job")} in ${where}`;
+  byId("attention").hidden = !total && !isPartial;
+  say(byId("attention").firstChild, !isPartial ? jobs : `${total ? `At least ${jobs}. ` : ""}Not all queues were checked for failed jobs.`);
 }
 
 const beginning = (text) => (text.length > VALUE_CHARACTERS_MAX ? `${text.slice(0, VALUE_CHARACTERS_MAX)}…` : text);
@@ -83,11 +99,11 @@ const locks = new Table("locks", {
   cells: ({ kind, slots, holders, holding, waiters, waiting }) => [
     kind === "semaphore" ? `semaphore, ${counted(slots, "slot")}` : kind,
     listOf(holders.map(holder), holding),
-    listOf(waiters.map((one, at) => `${at + 1}. ${member(one)}`), waiting),
+    listOf(waiters.map((one, at) => `${at + 1}. ${member(one)}${one.is_shared ? ", shared" : kind === "shared" && one.is_shared === false ? ", exclusive" : ""}`), waiting),
   ],
-  onDrawn(rows) {
+  onDrawn({ rows }) {
     const isExpanded = Boolean(locks.question.count);
-    byId("all-members").hidden = !isExpanded && rows.every((lock) => lock.holding + lock.waiting === lock.holders.length + lock.waiters.length);
+    byId("all-members").hidden = !isExpanded && (rows ?? []).every((lock) => lock.holding + lock.waiting === lock.holders.length + lock.waiters.length);
     say(byId("all-members"), isExpanded ? "Show fewer holders and waiters" : "Show more holders and waiters");
   },
 });

@@ -12,6 +12,8 @@ const TICK_MS = 250;
 const AGAIN_MS = 300;
 const REFUSED_AGAIN_MS = 1000;
 const BROKEN_MS = 1200; // A closed connection is clearer than silence, so the page waits less.
+const SWITCH_MS = 50;
+const FIRST_REPORT_MS = 2000; // The next member waits this long for one that hangs.
 const PROBE_MS = 2000;
 const MOVE_MS = 10_000; // A second move would cancel the first one, which might only be slow.
 
@@ -36,8 +38,10 @@ export async function follow(show) {
     if (document.hidden) continue;
     crowding = error?.isCrowded ? error.message : "";
     const hasAnswered = error?.needsLogin || error?.isCrowded;
-    lostAt = hasAnswered ? now() + REFUSED_AGAIN_MS + SILENCE_MS : Math.min(lostAt, now() + BROKEN_MS);
-    await new Promise((later) => setTimeout(later, hasAnswered ? REFUSED_AGAIN_MS : AGAIN_MS));
+    const isSwitching = isRelayed && !error && now() - heardAt < SILENCE_MS; // The command has left its member.
+    if (isSwitching) lostAt = heardAt + SILENCE_MS + FIRST_REPORT_MS;
+    else lostAt = hasAnswered ? now() + REFUSED_AGAIN_MS + SILENCE_MS : Math.min(lostAt, now() + BROKEN_MS);
+    await new Promise((later) => setTimeout(later, hasAnswered ? REFUSED_AGAIN_MS : isSwitching ? SWITCH_MS : AGAIN_MS));
   }
 }
 
@@ -88,6 +92,7 @@ function showNotice(needsOther) {
   const lost = `${silent} ${hasDraft() ? "Your text stays here." : "Everything in grey is old."} ${advice}`;
   const cutOff = "This node is cut off from a member that is running. The others may have a quorum. ";
   say(text, isLost() ? lost : elsewhere ? cutOff : "No quorum here: writes fail, and everything in grey is old. ");
+  document.body.classList.toggle("cut-off", Boolean(elsewhere));
   button.hidden = !elsewhere;
   button.onclick = () => continueAt(elsewhere, fragmentInView(), { inNewTab: true });
   byId("lost").hidden = !needsOther;
@@ -99,16 +104,19 @@ function showNotice(needsOther) {
  */
 async function goElsewhere() {
   searchAt = Infinity;
-  elsewhere = await answeringMember();
+  elsewhere = await otherMember();
   hasSearched = true;
   const moves = elsewhere && isLost() && !hasDraft();
   searchAt = now() + (moves ? MOVE_MS : AGAIN_MS);
   if (moves) continueAt(elsewhere, fragmentInView());
 }
 
-/** The URL of a member that serves the page, but that this node does not report on; or null. All are asked at once: one that was down might be back. */
-async function answeringMember() {
-  const others = (cluster?.members ?? []).filter((member) => member.name !== cluster.by && (isLost() || member.trouble));
+/**
+ * The URL of another member that serves the page, or null. All are asked at once: one that was down might be back.
+ * If this node has no quorum, the members that it reaches are no better.
+ */
+export async function otherMember() {
+  const others = (cluster?.members ?? []).filter((member) => member.name !== cluster.by && (isLost() || cluster.has_quorum || member.trouble));
   const urls = others.flatMap((member) => member.client_urls).filter((url) => !`${url}/`.startsWith(`${location.origin}/`));
   return Promise.any(urls.map(probe)).catch(() => null);
 }

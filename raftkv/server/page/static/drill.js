@@ -8,6 +8,7 @@ const KEY = "raftkv-drill-last";
 const WIDTH = 1000;
 const HEIGHT = 170;
 const TOP = 42; // Room for three rows of labels, so that close ones do not overlap.
+const [READS, WRITES] = ["var(--6)", "var(--2)"];
 let shownAt = "";
 
 export function showDrill(outer) {
@@ -50,6 +51,12 @@ async function addPictures(drills, results) {
   });
 }
 
+function legend(word, colour) {
+  const found = element("b", {}, `━ ${word}`);
+  found.style.color = colour;
+  return found;
+}
+
 function pictureOf(picture) {
   const bins = (Array.isArray(picture?.bins) ? picture.bins : []).map((bin) => [0, 1, 2].map((at) => Number(bin?.[at]) || 0)).slice(0, 2000);
   if (bins.length < 2) return null;
@@ -72,8 +79,8 @@ function pictureOf(picture) {
   return element(
     "figure",
     { class: "wide" },
-    drawn("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, role: "img", "aria-label": "Successful reads and writes during the drill" }, line(1, "var(--6)"), line(2, "var(--2)"), marks.flat(),
+    drawn("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, role: "img", "aria-label": "Successful reads and writes during the drill" }, line(1, READS), line(2, WRITES), marks.flat(),
       drawn("text", { x: 0, y: HEIGHT - 2 }, `${Math.round(start)} s`), drawn("text", { x: WIDTH, y: HEIGHT - 2, "text-anchor": "end" }, `${Math.round(end)} s after the fault`)),
-    element("figcaption", {}, "Successful reads and writes"),
+    element("figcaption", {}, element("span", {}, "Successful ", legend("reads", READS), " and ", legend("writes", WRITES))),
   );
 }

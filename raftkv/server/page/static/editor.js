@@ -18,6 +18,9 @@ export function editableText(item) {
 
 export const hasLease = (item) => Boolean(item?.lease) && item.lease !== "0";
 
+/** The ID of a lease as the commands print it. */
+export const leaseId = (id) => BigInt.asUintN(64, BigInt(id)).toString(16).padStart(16, "0");
+
 /** The seconds until the lease of a key ends. */
 export async function secondsLeft(item) {
   const { TTL: seconds = 0 } = await post("/v3/lease/timetolive", { ID: item.lease });
@@ -47,24 +50,31 @@ addEventListener("beforeunload", (event) => {
   if (hasDraft()) event.preventDefault();
 });
 
-/** Store a value, unless the key differs from `seen` (undefined: it does not exist). The key keeps its lease. */
-export async function putIfUnchanged(key, value, seen) {
-  const { succeeded, responses } = await post("/v3/kv/txn", {
-    compare: [{ key, target: "MOD", result: "EQUAL", mod_revision: seen?.mod_revision ?? "0" }],
-    success: [{ request_put: { key, value, ignore_lease: Boolean(seen) } }],
-    failure: [{ request_range: { key } }],
-  });
-  return { succeeded, current: responses?.[0].response_range?.kvs?.[0] };
+/** The condition that a key is still `seen` (undefined: it does not exist). With `isAnyVersion`, only whether it expires must be the same. */
+function unchanged(key, seen, isAnyVersion) {
+  if (!isAnyVersion) return [{ key, target: "MOD", result: "EQUAL", mod_revision: seen?.mod_revision ?? "0" }];
+  return [
+    { key, target: "CREATE", result: "EQUAL", create_revision: seen.create_revision },
+    { key, target: "LEASE", result: hasLease(seen) ? "NOT_EQUAL" : "EQUAL", lease: "0" },
+  ];
 }
 
-/** Delete a key, unless it differs from `seen`. Returns whether it was deleted. */
-export async function deleteIfUnchanged({ key, mod_revision }) {
-  const { succeeded } = await post("/v3/kv/txn", {
-    compare: [{ key, target: "MOD", result: "EQUAL", mod_revision }],
-    success: [{ request_delete_range: { key } }],
+/** Apply an operation, unless the key differs from `seen`. Returns whether it `succeeded`, and the `current` key without a value that was put. */
+async function applyIfUnchanged(operation, key, seen, isAnyVersion) {
+  const { succeeded, responses } = await post("/v3/kv/txn", {
+    compare: unchanged(key, seen, isAnyVersion),
+    success: [operation, { request_range: { key, keys_only: true } }],
+    failure: [{ request_range: { key } }],
   });
-  return Boolean(succeeded);
+  return { succeeded, current: responses.at(-1).response_range?.kvs?.[0] };
 }
+
+/** Store a value. The key keeps its lease. */
+export const putIfUnchanged = (key, value, seen, isAnyVersion) => applyIfUnchanged({ request_put: { key, value, ignore_lease: Boolean(seen) } }, key, seen, isAnyVersion);
+export const deleteIfUnchanged = (seen, isAnyVersion) => applyIfUnchanged({ request_delete_range: { key: seen.key } }, seen.key, seen, isAnyVersion);
+
+/** Whether a key has only got another value. If that happens all the time, no write for a certain version ever succeeds. */
+export const isLaterVersion = (seen, current) => Boolean(seen && current) && seen.create_revision === current.create_revision && hasLease(seen) === hasLease(current);
 
 /** The message for a write that has no result. */
 export const failureOf = (error) => (error.isLasting ? error.message : `It is unknown whether this was stored: ${error.message}`);
@@ -99,18 +109,29 @@ export function editor({ item, name, compared, onSaved, onCancelled }) {
     return isWanted;
   }
 
-  /** Store the value, and return whether it is stored. Each version that it would replace needs its own confirmation. */
+  /** Store the value, and return the key as it is then; null if the user declines. Each version that it would replace needs a confirmation. */
   async function store(key, value) {
     let seen = item;
+    let isAnyVersion = false;
     for (;;) {
-      const { succeeded, current } = await putIfUnchanged(key, value, seen);
-      if (succeeded || (isInDoubt && current && (current.value ?? "") === value)) return true;
+      const { succeeded, current } = await putIfUnchanged(key, value, seen, isAnyVersion);
+      if (succeeded || (isInDoubt && current && (current.value ?? "") === value)) return current;
+      isAnyVersion = seen !== item && isLaterVersion(seen, current);
       const what = !current ? "was deleted in the meantime" : seen ? "has changed in the meantime" : "exists already";
-      const action = hasLease(item) && !hasLease(current) ? "Save as a permanent key" : "Save anyway";
+      const action = hasLease(item) && !hasLease(current) ? "Save as a permanent key" : isAnyVersion ? "Overwrite any version" : "Save anyway";
       const details = [await leaseWarning(item, current), current && (await compared({ value }, current))];
-      if (!(await savesAnyway(`the key ${what}.`, action, ...details))) return false;
+      if (!(await savesAnyway(`the key ${what}.`, action, ...details))) return null;
       seen = current;
     }
+  }
+
+  /** Go on editing a key that was stored, because the user has typed more during the request. */
+  function keepEditing(stored, sent) {
+    item = stored;
+    isInDoubt = false;
+    area.dataset.stored = sent;
+    if (field) field.dataset.stored = field.value;
+    trouble.replaceChildren(element("p", { class: "warn" }, "The earlier text was stored, but not what you have typed since."));
   }
 
   async function save(event) {
@@ -118,10 +139,14 @@ export function editor({ item, name, compared, onSaved, onCancelled }) {
     const key = item?.key ?? encoded(field.value);
     const value = encoded(text.includes("\r") ? area.value.replaceAll("\n", "\r\n") : area.value);
     const mistake = isDocument(text) && jsonError(area.value);
+    const sent = area.value;
     button.disabled = true;
+    if (field) field.readOnly = true;
     try {
       if (mistake && !(await savesAnyway("the value was JSON, but your text is not.", "Save anyway", element("p", {}, mistake)))) return;
-      if (!(await store(key, value)) || !form.isConnected) return;
+      const stored = await store(key, value);
+      if (!stored || !form.isConnected) return;
+      if (area.value !== sent) return keepEditing(stored, sent);
       form.remove();
       onSaved(key);
     } catch (error) {
@@ -129,6 +154,7 @@ export function editor({ item, name, compared, onSaved, onCancelled }) {
       trouble.replaceChildren(element("p", { class: "bad" }, failureOf(error)));
     } finally {
       button.disabled = false;
+      if (field) field.readOnly = Boolean(item);
       if (form.isConnected && !form.contains(document.activeElement) && !document.activeElement.closest("#login, input")) area.focus({ preventScroll: true });
       trouble.firstChild?.scrollIntoView({ block: "nearest" });
     }

@@ -55,13 +55,13 @@ export async function showFailed(until = isBeingRead() && listed.is_cut ? listed
   const found = await post("/page/failed", { name: queue.key, revision: until, count: wanted }).catch(dropIfDenied);
   if (thisRead !== reads) return;
   if (!until && found.is_cut && isBeingRead()) return showFailed(listed.until);
-  const isHeld = until > 0 && until < found.revision && found.count > found.rows.length;
+  const isHeld = Boolean(found.has_newer);
   listed = { ...found, until: until || found.revision, is_cut: found.is_cut || isHeld };
   keepStill(list, found.rows, (job) => `${job.id} ${job.mod_revision}`, (job) => failedJob(queue, job));
   byId("retry-all").hidden = found.count < 2;
   byId("older-failed").hidden = !found.is_cut || wanted === ROWS_MAX;
   byId("newest-failed").hidden = !isHeld;
-  const part = `${count(found.rows.length)} of ${count(found.count)}; raftkv queue list shows all.`;
+  const part = `${count(found.rows.length)} of ${count(found.count)}; raftkv queue list --limit 0 shows all.`;
   const note = isHeld ? `These are ${part} New failures are held back while you read.` : found.is_cut ? `These are the newest ${part}` : "";
   say(panel.querySelector(":scope > .soft"), found.count ? note : "None.");
 }
@@ -146,7 +146,7 @@ async function retryAll({ target: button }) {
     if (skipped) tell(`${done()} Skipped ${count(skipped)}: they are gone, or an unfinished job has the same ID.`, "warn");
     else tell(done(), "good");
   } catch (error) {
-    tell(`${done()} Then it stopped: ${error.message}`, "bad");
+    tell(`Retried at least ${counted(retried, "job")} of ${visibleText(queue.name)}. Then it stopped, and it is unknown whether more were retried: ${error.message}`, "bad");
   }
   button.disabled = false;
   panel.focus({ preventScroll: true });

@@ -20,7 +20,7 @@ export const faultButtons = (name) =>
   Object.entries(FAULTS).flatMap(([fault, word]) => [element("button", { class: "danger", "data-fault": fault, onclick: () => harm(name, fault) }, word), " "]);
 
 function mightStopCluster(name) {
-  const voters = cluster.members.filter((member) => member.is_voter && !member.trouble).map((member) => member.name);
+  const voters = cluster.members.filter((member) => member.is_voter && member.is_serving).map((member) => member.name);
   const unreported = voters.filter((other) => other !== name && now() - harmedAt.get(other) < UNREPORTED_MS);
   return voters.includes(name) && cluster.spare <= unreported.length;
 }

@@ -18,7 +18,7 @@ const entries = document.querySelector("#keys ul");
 let prefix = new Uint8Array(); // Not read from its field, which cannot hold every key.
 let listing = null;
 
-new Part(entries.parentElement, () => read(listing, [], ""), { isCurrent, isEager: true, pauseMsMin: () => listing.count / KEYS_A_MS });
+const part = new Part(entries.parentElement, () => read(listing, [], ""), { isCurrent, isEager: true, pauseMsMin: () => listing.count / KEYS_A_MS });
 
 byId("prefix").addEventListener("input", (event) => {
   prefix = new TextEncoder().encode(event.target.value);
@@ -33,7 +33,7 @@ byId("more").addEventListener("click", async () => {
   entries.children[before]?.firstChild.focus();
 });
 byId("create").addEventListener("click", () => createKey(exactText(folderOf(prefix)) ?? ""));
-byId("key").addEventListener("written", list);
+byId("key").addEventListener("written", () => part.readNow());
 
 const isSameList = (one, other) => ["folder", "search", "revision"].every((part) => one[part] === other?.[part]);
 

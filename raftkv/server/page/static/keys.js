@@ -2,14 +2,14 @@
 
 import { go, place } from "./address.js";
 import { confirmed } from "./confirmation.js";
-import { difference } from "./difference.js";
+import { BINARY_BYTES_MAX, binaryDifference, difference, note } from "./difference.js";
 import { byId, bytes as sized, count, duration, element, keepStill, say } from "./dom.js";
-import { deleteIfUnchanged, discardThen, editableText, editor, failureOf, hasDraft, hasLease, leaseWarning, putIfUnchanged, secondsLeft } from "./editor.js";
+import { deleteIfUnchanged, discardThen, editableText, editor, failureOf, hasDraft, hasLease, isLaterVersion, leaseId, leaseWarning, putIfUnchanged, secondsLeft } from "./editor.js";
 import { indented } from "./json.js";
 import { Part } from "./parts.js";
 import { leaveSection } from "./position.js";
 import { whyNoNewKey, whyNoWrite } from "./rights.js";
-import { fromBase64, hasCrlf, textOf, visible, visibleText } from "./text.js";
+import { exactText, fromBase64, hasCrlf, textOf, visible, visibleText } from "./text.js";
 import { revisionOf, versionsOf } from "./versions.js";
 
 const SHOWN_CHARACTERS = 100_000;
@@ -54,7 +54,8 @@ export function showKeyRights() {
   if (!shown?.chosen) return;
   const why = whyNoWrite(shown.key, "this key");
   for (const button of article.querySelectorAll("#edit, #restore, #delete")) button.disabled = Boolean(why);
-  say(byId("no-change"), why);
+  const isBinary = isCurrent(shown) && !byId("edit");
+  say(byId("no-change"), why || (isBinary ? "Only text can be edited here. This value is binary, or has mixed line ends; use raftkv put." : ""));
 }
 
 export function markOpenKey() {
@@ -144,7 +145,7 @@ async function refresh() {
   const state = shown;
   try {
     if (state.versions && (await revisionOf(state.key)) === state.current?.mod_revision) return await showExpiry(state);
-    state.message = null;
+    if (state.versions) state.message = null;
     await read(state);
   } catch (error) {
     if (!error.isDenied) throw error;
@@ -202,7 +203,7 @@ function headOf(state) {
   const bytes = fromBase64(chosen.value);
   const text = textOf(bytes);
   const facts = [`revision ${count(chosen.mod_revision)}`, `version ${count(chosen.version)}`, sized(bytes.length), hasCrlf(text) && "CRLF"];
-  const lease = isCurrent(state) && hasLease(chosen) ? `lease ${BigInt(chosen.lease).toString(16)}` : null;
+  const lease = isCurrent(state) && hasLease(chosen) ? `lease ${leaseId(chosen.lease)}` : null;
   const button = (id, label, onclick, more = {}) => element("button", { id, onclick, ...more }, label);
   const toggle = () => {
     isAsStored = !isAsStored;
@@ -216,7 +217,7 @@ function headOf(state) {
     isCurrent(state) && button("delete", "Delete", () => remove(state), { class: "danger" }),
   ];
   return [
-    element("p", { class: "soft" }, facts.filter(Boolean).join(" · "), element("span", { id: "expiry", title: lease }, lease && state.expiry)),
+    element("p", { class: "soft" }, [...facts, lease].filter(Boolean).join(" · "), element("span", { id: "expiry" }, lease && state.expiry)),
     current ? null : element("p", { class: "warn" }, "The key has been deleted.", hasLostLease ? " This version had a lease, so it cannot be restored: it would never expire." : null),
     element("p", { class: "actions" }, actions.filter(Boolean), element("span", { id: "no-change", class: "soft" })),
   ];
@@ -268,16 +269,21 @@ async function showValue(state) {
   if (drawing === view.drawings) view.value.replaceChildren(...runs);
 }
 
-function tidied(bytes) {
-  const text = isAsStored ? textOf(bytes) : laidOut(textOf(bytes));
+function tidied(bytes, layOut = laidOut) {
+  const text = isAsStored ? textOf(bytes) : layOut(textOf(bytes));
   return visibleText(hasCrlf(text) ? text.replaceAll("\r", "") : text);
 }
 
 /** Tidying can hide a change, such as one of white space. Such values are compared as they are stored. */
-function differenceOf(earlier, later) {
+async function differenceOf(earlier, later) {
   const values = [earlier, later].map((item) => fromBase64(item.value));
-  const tidy = values.map(tidied);
-  return difference(...(tidy[0] === tidy[1] ? values.map(visible) : tidy));
+  const texts = values.map(exactText);
+  if (texts.includes(null) && values.some(({ length }) => length > BINARY_BYTES_MAX)) return binaryDifference(...values);
+  const tidy = values.map((bytes) => tidied(bytes, indented));
+  if (tidy[0] === tidy[1]) return difference(...values.map(visible));
+  const ends = texts.map((text) => (text?.includes("\n") ? (hasCrlf(text) ? "CRLF" : "LF") : null));
+  const hasOtherEnds = !ends.includes(null) && ends[0] !== ends[1];
+  return [...(hasOtherEnds ? [note(`the line ends change from ${ends[0]} to ${ends[1]}`)] : []), ...(await difference(...tidy))];
 }
 
 function readable(text) {
@@ -290,8 +296,8 @@ async function restore(state) {
   const known = current ? chosen : versions[0]; // A deleted key counts with its last lease.
   const warning = await leaseWarning(known, current).catch((error) => element("p", { class: "warn" }, `The key now has a lease, and keeps it. ${error.message}`));
   if (warning && !(await confirmed(`Restore the value of revision ${chosen.mod_revision}?`, "Restore", warning))) return;
-  const write = async () => (await putIfUnchanged(key, chosen.value ?? "", current)).succeeded;
-  return change(state, write, `The value of revision ${chosen.mod_revision} was restored.`, "Not restored");
+  const write = (isAnyVersion) => putIfUnchanged(key, chosen.value ?? "", current, isAnyVersion);
+  return change(state, current, write, { done: `The value of revision ${chosen.mod_revision} was restored.`, notDone: "Not restored", anyway: "Overwrite any version" });
 }
 
 /** Delete the key, unless it has changed since it was shown. */
@@ -299,15 +305,17 @@ async function remove(state) {
   const { key, current } = state;
   const after = hasLease(current) ? "It has a lease, so it cannot be restored." : "You can restore it here until the history is compacted.";
   if (!(await confirmed(`Delete ${visible(fromBase64(key))}?`, "Delete", element("p", {}, after)))) return;
-  return change(state, () => deleteIfUnchanged(current), "Deleted.", "Not deleted");
+  return change(state, current, (isAnyVersion) => deleteIfUnchanged(current, isAnyVersion), { done: "Deleted.", notDone: "Not deleted", anyway: "Delete any version" });
 }
 
-async function change(state, write, done, notDone) {
+async function change(state, seen, write, { done, notDone, anyway }) {
+  const conflict = `${notDone}: the key has changed in the meantime.`;
   try {
-    const succeeded = await write();
+    let { succeeded, current } = await write(false);
+    if (!succeeded && state === shown && isLaterVersion(seen, current) && (await confirmed(conflict, anyway))) ({ succeeded } = await write(true));
     if (state !== shown) return;
     if (succeeded) await written(state.key, done, { changesList: true });
-    else await written(state.key, `${notDone}: the key has changed in the meantime.`, { level: "bad" });
+    else await written(state.key, conflict, { level: "bad" });
   } catch (error) {
     state.message = element("p", { role: "alert", class: "bad" }, failureOf(error));
     if (state === shown) draw(state);

@@ -1,7 +1,8 @@
 // Leases with their keys, requested every few seconds while the section is visible.
 
+import { followFilter, place } from "./address.js";
 import { byId, count, duration, element, keep, say } from "./dom.js";
-import { hasLease } from "./editor.js";
+import { hasLease, leaseId } from "./editor.js";
 import { Part } from "./parts.js";
 import { readRights } from "./rights.js";
 import { post } from "./server.js";
@@ -17,6 +18,11 @@ let reads = 0;
 
 const part = new Part(byId("leases"), read, { againMs: AGAIN_MS });
 
+followFilter("leases", () => {
+  page = 0;
+  part.readNow();
+});
+
 for (const [id, step] of [["previous-leases", -1], ["next-leases", 1]]) {
   byId(id).addEventListener("click", () => {
     page = Math.max(0, page + step);
@@ -26,19 +32,21 @@ for (const [id, step] of [["previous-leases", -1], ["next-leases", 1]]) {
 
 async function read() {
   const thisRead = ++reads;
-  const { ids, describe, scope } = await allLeases().catch((error) => (error.isDenied ? readableLeases() : Promise.reject(error)));
+  const { ids: all, describe, scope } = await allLeases().catch((error) => (error.isDenied ? readableLeases() : Promise.reject(error)));
   if (thisRead !== reads) return;
+  const text = place().leases.trim().toLowerCase();
+  const ids = text ? all.filter((ID) => leaseId(ID).includes(text)) : all;
   const lastPage = Math.max(0, Math.ceil(ids.length / PAGE_ROWS) - 1);
   page = Math.min(page, lastPage);
   const first = page * PAGE_ROWS;
   const leases = await Promise.all(ids.sort((one, other) => Number(BigInt(one) - BigInt(other))).slice(first, first + PAGE_ROWS).map(describe));
   if (thisRead !== reads) return;
   const range = `These are leases ${count(first + 1)} to ${count(first + leases.length)} of ${count(ids.length)}.`;
-  say(byId("no-leases"), `${lastPage ? range : ids.length ? "" : "No leases."} ${scope}`.trim());
+  say(byId("no-leases"), `${lastPage ? range : ids.length ? "" : text ? "No ID contains this text." : "No leases."} ${scope}`.trim());
   byId("lease-pages").hidden = !lastPage;
   byId("previous-leases").ariaDisabled = page === 0; // A disabled button would lose the focus.
   byId("next-leases").ariaDisabled = page === lastPage;
-  draw(leases.filter((lease) => Number(lease.TTL) > 0));
+  draw(leases.filter((lease) => Number(lease.TTL ?? 0) >= 0)); // The TTL is 0 during the last second, and -1 afterwards.
 }
 
 async function allLeases() {
@@ -67,8 +75,8 @@ function newRow() {
   return element("tr", {}, element("td", { class: "key" }), number("remaining"), number("TTL"), keys);
 }
 
-function showLease(row, { ID, TTL, grantedTTL, keys = [] }) {
-  const id = BigInt(ID).toString(16);
+function showLease(row, { ID, TTL = 0, grantedTTL, keys = [] }) {
+  const id = leaseId(ID);
   const names = (first, end) => keys.slice(first, end).map((key) => visible(fromBase64(key))).join(", ");
   const [firstKeys, rest] = row.lastChild.children;
   [id, duration(Number(TTL)), duration(Number(grantedTTL))].forEach((text, at) => say(row.children[at], text));

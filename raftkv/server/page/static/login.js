@@ -9,6 +9,9 @@ export const isRelayed = Boolean(document.body.dataset.relayed);
 
 const storage = isRelayed ? localStorage : sessionStorage; // Either belongs to one port, and outlives a reload.
 const STORED = "raftkv-login";
+const LEFT_AT = "raftkv-left-at";
+const CLOCKS_MS = 500; // Browsers blur their clocks.
+const SLOW_MS = 1000;
 const NOBODY = { user: "", token: "", id: "" };
 const ENDED = "The login has ended. Log in again.";
 const dialog = byId("login");
@@ -19,11 +22,24 @@ const stored = () => JSON.parse(storage.getItem(STORED)) ?? NOBODY;
 const store = (next) => storage.setItem(STORED, JSON.stringify(next));
 const newLogin = (user, token) => ({ user, token, id: crypto.getRandomValues(new Uint32Array(2)).join() });
 
+// A password's login ends when its tab leaves the page. Otherwise, it would lie behind the Back button of a page that shows none.
+// A reload keeps it: there, the old page ends only after the new one has begun to load.
+if (!isRelayed) {
+  const isReturn = performance.getEntriesByType("navigation")[0]?.type === "back_forward" && !document.wasDiscarded;
+  const wasAway = Number(storage.getItem(LEFT_AT) ?? Infinity) < Date.now() - performance.now() - CLOCKS_MS;
+  if (isReturn || wasAway) storage.removeItem(STORED);
+  storage.removeItem(LEFT_AT);
+  addEventListener("pagehide", () => storage.setItem(LEFT_AT, Date.now()));
+  addEventListener("pageshow", ({ persisted }) => persisted && storage.removeItem(STORED));
+}
+
 const brought = document.body.dataset; // See `continueAt`.
 if (brought.token && brought.token !== stored().token) store(newLogin(brought.user ?? "", brought.token));
+const endedToken = brought.ended;
+delete brought.ended;
 delete brought.user;
 delete brought.token;
-if (location.pathname === "/page/continue") history.replaceState(null, "", `/${location.hash}`);
+if (location.pathname.startsWith("/page/")) history.replaceState(null, "", `/${location.hash}`);
 
 let login = stored();
 let isNeeded = false;
@@ -55,20 +71,23 @@ export function setRelayedUser(name) {
   showUser();
 }
 
-/** Open the page of another member, in this tab or a new one. The token travels in a form, because browsers store addresses. */
+const isAsSafe = (url) => location.protocol === "http:" || url.startsWith("https:");
+
+/** Go to an address with the login. It travels in a form, because browsers store addresses. */
+function bringLogin(action, target) {
+  const fields = ["user", "token"].map((name) => element("input", { type: "hidden", name, value: login[name] }));
+  const connection = element("form", { method: "post", action, target, rel: "noopener" }, fields);
+  document.body.appendChild(connection).submit();
+  connection.remove();
+}
+
+/** Open the page of another member, in this tab or a new one. */
 export function continueAt(url, fragment, { inNewTab = false } = {}) {
   if (isLeaving) return;
   if (!inNewTab) storage.removeItem(STORED);
-  const isAsSafe = location.protocol === "http:" || url.startsWith("https:");
-  if (!(login.token && isAsSafe)) {
-    if (inNewTab) open(`${url}/${fragment}`, "_blank", "noopener");
-    else location.replace(`${url}/${fragment}`);
-    return;
-  }
-  const fields = ["user", "token"].map((name) => element("input", { type: "hidden", name, value: login[name] }));
-  const connection = element("form", { method: "post", action: `${url}/page/continue${fragment}`, target: inNewTab && "_blank", rel: "noopener" }, fields);
-  document.body.appendChild(connection).submit();
-  connection.remove();
+  if (login.token && isAsSafe(url)) bringLogin(`${url}/page/continue${fragment}`, inNewTab && "_blank");
+  else if (inNewTab) open(`${url}/${fragment}`, "_blank", "noopener");
+  else location.replace(`${url}/${fragment}`);
 }
 
 /**
@@ -136,16 +155,23 @@ function startOver() {
   location.reload();
 }
 
-/** Connect the dialog and the header. `authenticate(name, password)` returns a token, and `revoke(token)` ends it. */
-export function offerLogin({ authenticate, revoke, drafts }) {
+/**
+ * Connect the dialog and the header. `authenticate(name, password)` returns a token, and `revoke(token)` ends it.
+ * `otherMember()` resolves to the URL of a member that might serve when this one does not, or to null.
+ */
+export function offerLogin({ authenticate, revoke, otherMember, drafts }) {
   hasDraft = drafts.hasDraft;
 
   /** The tab forgets the token first, because the user might close it during the request. */
-  async function changeUser(next) {
+  async function changeUser(next, ended = login.token) {
     store(next);
     leave();
-    while (login.token) {
-      const why = await revoke(login.token).then(() => "", ({ message }) => message);
+    while (ended) {
+      const attempt = revoke(ended).then(() => "", ({ message }) => message);
+      const isStuck = await Promise.race([attempt, new Promise((later) => setTimeout(later, SLOW_MS, true))]);
+      const url = isStuck && login.token && !next.token && !isRelayed && (await otherMember());
+      if (url && isAsSafe(url)) return bringLogin(`${url}/page/leave`);
+      const why = await attempt;
       if (!why) break;
       const risk = "This tab has dropped its token, but another tab or member might still accept it. A new password ends all logins.";
       if (!(await confirmed("The login is not revoked everywhere yet.", "Try again", element("p", {}, why), element("p", {}, risk)))) break;
@@ -174,11 +200,12 @@ export function offerLogin({ authenticate, revoke, drafts }) {
   byId("cancel-login").addEventListener("click", () => dialog.close());
   byId("log-in").addEventListener("click", ask);
   byId("log-out").addEventListener("click", () => drafts.discardThen(() => changeUser(NOBODY)));
-  addEventListener("pageshow", () => stored().id === login.id || startOver()); // Back can revive the page of a former user.
+  addEventListener("pageshow", ({ persisted }) => persisted && (isLeaving || stored().id !== login.id) && startOver()); // Back can revive a page.
   addEventListener("storage", () => {
     if (stored().id === login.id) return;
     if (hasDraft()) login = stored(); // Another tab has logged in or out. The draft can be saved with its token.
     else startOver();
   });
+  if (endedToken) changeUser(NOBODY, endedToken);
   showUser();
 }

@@ -4,7 +4,7 @@ import { followAddress, go } from "./address.js";
 import "./application.js";
 import { showBackup } from "./backup.js";
 import { Charts } from "./charts.js";
-import { follow } from "./connection.js";
+import { follow, otherMember } from "./connection.js";
 import { byId, say } from "./dom.js";
 import { showDrill } from "./drill.js";
 import { discardThen, hasDraft } from "./editor.js";
@@ -55,7 +55,7 @@ document.addEventListener("keydown", (event) => {
   }
 });
 
-offerLogin({ authenticate, revoke, drafts: { discardThen, hasDraft } });
+offerLogin({ authenticate, revoke, otherMember, drafts: { discardThen, hasDraft } });
 followRights(() => {
   showKeyRights();
   showFailedRights();

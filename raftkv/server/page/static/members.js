@@ -63,6 +63,7 @@ function showFindings(findings) {
     (finding) => element("li", {}, element("b", {}, finding.what), element("span"), element("code")),
     (item, finding) => {
       item.className = finding.level;
+      item.classList.toggle("forces", finding.check === "quorum" && finding.mend.includes("--force-new-cluster"));
       say(item.querySelector("span"), finding.why);
       say(item.querySelector("code"), finding.mend);
     },

@@ -19,11 +19,11 @@ export function leaveSection() {
   linked = null;
 }
 
-/** The ID of the section that the user looks at; empty at the top of the page. */
+/** The ID of the section that the user looks at; empty at the top of the page, which has the leader and the members. */
 export function sectionInView() {
-  if (linked) return linked.section.id;
   const sections = [...document.querySelectorAll("main > section:not(#findings)")];
-  return scrollY ? (sections.find((one) => one.getBoundingClientRect().bottom > innerHeight / 4)?.id ?? "") : "";
+  const section = linked?.section ?? (scrollY && sections.find((one) => one.getBoundingClientRect().bottom > innerHeight / 4));
+  return section && section !== sections[0] ? section.id : "";
 }
 
 function onScroll() {
@@ -55,6 +55,8 @@ function onPointer({ target }) {
 }
 
 new ResizeObserver(onResize).observe(document.body);
+// The red notice stays in view, so a jump ends below it.
+new ResizeObserver(([{ target }]) => root.style.setProperty("--notice", `${target.offsetHeight}px`)).observe(document.getElementById("lost"));
 addEventListener("scroll", onScroll, true);
 addEventListener("pointermove", onPointer);
 for (const act of ["pointerdown", "wheel", "keydown"]) addEventListener(act, leaveSection, { capture: true, passive: true });

@@ -7,7 +7,8 @@ const JOINED = String.raw`(?![\p{sc=Latin}\p{sc=Greek}\p{sc=Cyrillic}\p{sc=Han}]
 const JOINER = new RegExp(String.raw`(?<=${JOINED})[\u200c\u200d](?=${JOINED})`, "uy");
 
 export function fromBase64(text) {
-  return Uint8Array.from(atob(text ?? ""), (character) => character.charCodeAt(0));
+  const characters = atob(text ?? "");
+  return new Uint8Array(characters.length).map((_, at) => characters.charCodeAt(at));
 }
 
 export function toBase64(bytes) {
@@ -17,6 +18,8 @@ export function toBase64(bytes) {
 }
 
 const escaped = (bytes) => [...bytes].map((byte) => `\\x${byte.toString(16).padStart(2, "0")}`).join("");
+
+const TEXT_OF_BYTE = Array.from({ length: 256 }, (_, byte) => (byte >= 0x20 && byte < 0x7f ? String.fromCharCode(byte) : escaped([byte])));
 
 /** Decode UTF-8; null for other bytes. */
 export function exactText(bytes) {
@@ -29,7 +32,7 @@ export function exactText(bytes) {
 
 /** Decode UTF-8, or else escape all bytes that are not printable ASCII. */
 export function textOf(bytes) {
-  return exactText(bytes) ?? Array.from(bytes, (byte) => (byte >= 0x20 && byte < 0x7f ? String.fromCharCode(byte) : escaped([byte]))).join("");
+  return exactText(bytes) ?? Array.from(bytes, (byte) => TEXT_OF_BYTE[byte]).join("");
 }
 
 /** Escape invisible characters, and those that change the direction of text. */
