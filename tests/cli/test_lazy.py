@@ -113,6 +113,8 @@ def test_every_unambiguous_prefix_of_a_command_runs_it(path: tuple[str, ...], gr
             meant.remove("bench")
         if len(prefix) < 3:  # `se` was released for `serve`, and `lo` for `lock`.
             meant = [name for name in meant if name not in ("secret", "login")]
+        if prefix == "p" and "put" in meant:  # As in etcdctl, which has no `page`.
+            meant.remove("page")
         if len(meant) == 1:
             assert group.resolve_command(context, [prefix, "x"])[0::2] == (meant[0], ["x"])
         else:
