@@ -43,7 +43,7 @@ from raftkv.server.gateway.routes import api_answer
 from raftkv.server.gateway.rpc import Rpcs
 from raftkv.system import backstop, memory_budget
 from raftkv.system.backstop import Backstop, Cause
-from raftkv.system.memory_budget import MemoryBudget, Room, Use
+from raftkv.system.memory_budget import QUEUE_BYTES_MAX, MemoryBudget, Room, Use
 from tests.rigs.memory_loads import Target, as_json
 from tests.support import eventually, free_port
 
@@ -357,6 +357,25 @@ async def test_only_a_steady_upload_continues_while_memory_is_short(
 
     upload.close()
     assert bool(errors) == is_ended
+
+
+@pytest.mark.parametrize(("size_bytes", "has_room"), [(1 << 30, True), (2 * QUEUE_BYTES_MAX, False)])
+def test_slow_uploads_keep_others_out_only_if_memory_is_short(
+    size_bytes: int, has_room: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    checks, budget = [], MemoryBudget(lambda _: Room(size_bytes, size_bytes))
+    timers = SimpleNamespace(call_later=lambda _, check: checks.append(check) or SimpleNamespace(cancel=bool))
+    monkeypatch.setattr(uploads, "asyncio", SimpleNamespace(get_running_loop=lambda: timers))
+    slow = Upload(ClientMemory(budget), None, pytest.fail, None)
+    slow.resize(QUEUE_BYTES_MAX)
+    slow.expect_more(uploads.STEADY_BYTES)
+    assert not budget.has_room(Use.UPLOADS, 1 << 20)
+
+    checks.pop()()
+
+    assert budget.has_room(Use.UPLOADS, 1 << 20) == has_room
+    slow.expect_nothing()
+    assert not budget.has_room(Use.UPLOADS, 1 << 20), "a complete upload waits for the write queue"
 
 
 @pytest.mark.parametrize("is_short", [False, True])
