@@ -3,6 +3,7 @@
 A *side* is a server with the tokens of its users.
 """
 
+import shutil
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -121,6 +122,25 @@ def test_history_raises_no_alarm_however_long_its_removal_takes(tmp_path):
         marker.unlink()
 
         assert kv.put("small", "v").revision
+
+
+def test_a_deletion_just_before_a_jump_of_the_revision_is_compacted(tmp_path):
+    with LocalCluster.temporary(nodes=1, proxy=False, flags=FLAGS) as cluster:
+        cluster.up()
+        with raftkv.connect(cluster.endpoint("n1"), timeout=WAIT_S) as kv:
+            for number in range(12):
+                kv.put(f"old/{number}", VALUE)
+            deleted = kv.delete(prefix="old/").revision
+        cluster.stop("n1")
+        shutil.copytree(shutil.move(cluster.data_path("n1"), tmp_path / "original"), cluster.data_path("n1"))
+        cluster.up()
+
+        with raftkv.connect(cluster.endpoint("n1"), timeout=WAIT_S) as kv:
+            assert kv.put("first", "v").revision > deleted + 1
+            for number in range(10):
+                kv.put(f"new/{number}", VALUE)
+
+            wait_for(lambda: kv.hash_kv().compact_revision > deleted, "a compaction")
 
 
 def test_current_data_raises_the_alarm_while_a_member_is_down():
