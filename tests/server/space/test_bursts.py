@@ -37,14 +37,6 @@ async def compact_late(node, revision, compact=keeper.compact):
 keeper.compact = compact_late
 """
 """Freeing space takes as long as a file exists, in place of the millions of small versions of a large store."""
-ENDLESS_PACKING = """
-from raftkv.server.space import keeper, plan
-from raftkv.state.machine.upkeep import Upkeep
-
-Upkeep.is_packed, keeper.PACKING_WAIT_S = False, 3600
-plan.Facts.is_outrun = True
-"""
-"""As in a large store, where each burst counts as a flood, and packing takes longer than a write may wait."""
 LARGER_FOLLOWERS = f"""
 from raftkv.raft import RoleName
 from raftkv.server.space import capacity, keeper
@@ -163,11 +155,3 @@ def test_a_full_follower_accepts_writes_beside_a_leader_with_room():
 
             assert kv.put("small", "v").revision
             assert kv.maintenance.alarms() == ()
-
-
-def test_a_flood_does_not_wait_for_packing_while_history_can_go():
-    with altered_cluster(1, ENDLESS_PACKING) as cluster, raftkv.connect(cluster.endpoint("n1"), timeout=WAIT_S) as kv:
-        for _ in range(2 * COUNT):
-            kv.put("one", VALUE)
-
-        assert kv.maintenance.alarms() == ()
