@@ -492,7 +492,7 @@ def test_check_perf_ends_early_only_if_it_could_fill_the_store(raftkv, system):
         assert (b"Throughput" in large.out, kv.maintenance.alarms(), kv.count(prefix="")) == (True, (), 0)
 
 
-@pytest.mark.parametrize(("flags", "count", "share"), [(SHIPPED, 508, b"94 %"), (["--limit-history"], 45, b"10 %")])
+@pytest.mark.parametrize(("flags", "count", "share"), [(SHIPPED, 481, b"89 %"), (["--limit-history"], 45, b"10 %")])
 def test_check_perf_warns_that_it_displaces_history_and_gives_its_verdict(raftkv, flags, count, share):
     with store("raftkv", *flags, QUOTA) as (_, kv):
         line = (at(kv), "check", "perf", "--duration=1s")
@@ -543,7 +543,7 @@ def test_runs_in_a_row_do_not_spend_the_same_room(raftkv):
 )
 def test_the_line_of_the_production_guide_displaces_old_history_only_with_consent(raftkv, quota_mb, size):
     with store("raftkv", *SHIPPED, f"--quota-backend-bytes={quota_mb}MB") as (_, kv):
-        revisions = [kv.put("app", bytes(60_000)).revision for _ in range(int(0.93 * quota_mb * 2**20 / 61_440))]
+        revisions = [kv.put("app", bytes(60_000)).revision for _ in range(int(0.88 * quota_mb * 2**20 / 61_440))]
         line = ("bench", at(kv), "--rate=500", "-w=json", *size)
 
         unbounded, unconfirmed = raftkv(*line, "--yes"), raftkv(*line, "--space=100MB")

@@ -119,7 +119,7 @@ groups:
           description: "Slow commits delay ranges and large transactions. Give the member a faster disk, or one of its own."
           mend: "a faster disk, or one of its own"
       # The quota metric is lower than the flag if the memory or the disks allow less. A cache keeps a store at up to 80 %.
-      # History keeps it at up to 95 %, but gives way to writes, so the warning leaves it out.
+      # History keeps it at up to 90 %, but gives way to writes, so the warning leaves it out.
       - alert: etcdDatabaseQuotaLowSpace
         expr: >-
           100 * (

@@ -4,7 +4,7 @@ Servers report their size up to a second late, which is enough to fill a small q
 advance, and pays a high estimate for each write. It also stops if the reported size reaches a *ceiling*, because an
 application can write at the same time.
 
-A busy store stays at 93 to 95 % of its limit, or at 75 to 80 % with *evictable* keys, which it may delete early. A run
+A busy store stays at 88 to 90 % of its limit, or at 75 to 80 % with *evictable* keys, which it may delete early. A run
 there *displaces* the oldest history: it makes the store compact it. That needs the user's own budget, and consent.
 """
 
@@ -18,7 +18,7 @@ from raftkv.wording import size_text
 
 FULL_SHARE: Final = 0.7
 """From 80 % of its limit on, raftkv can drop history and evictable keys."""
-COMPACTING_SHARE: Final = 0.94
+COMPACTING_SHARE: Final = 0.89
 """Without evictable keys, it drops history only above this share."""
 HALVING_SHARE: Final = 0.1
 """`--limit-history` without an auto-compaction retention can halve the history from 11 % on (`server/space/plan.py`)."""

@@ -95,18 +95,18 @@ def test_without_flags_history_stays_while_there_is_room_and_never_stops_writes(
         assert (kv.get("own").version, kv.maintenance.alarms()) == (300, ())
 
 
-def test_old_values_stay_in_a_store_that_is_nine_tenths_full_and_later_only_the_oldest_go():
+def test_old_values_stay_in_a_store_that_is_almost_nine_tenths_full_and_later_only_the_oldest_go():
     with raftkv.testing.cluster(1, flags=FLAGS[:1]) as cluster, cluster.connect(timeout=WAIT_S) as kv:
-        revisions = [kv.put(f"own/{number % 70}", PERCENT).revision for number in range(93)]
+        revisions = [kv.put(f"own/{number % 65}", PERCENT).revision for number in range(88)]
         wait_for(lambda: metric(cluster.endpoints[0], "raftkv_removable_history_bytes") > 0.1 * QUOTA, "an estimate")
-        wait_for(lambda: kv.status().db_size_in_use > 0.9 * QUOTA, "a commit")
+        wait_for(lambda: kv.status().db_size_in_use > 0.85 * QUOTA, "a commit")
         assert not compacted(kv)
 
         for number in range(23, 29):
             kv.put(f"own/{number}", PERCENT)
-        wait_for(lambda: compacted(kv) and kv.status().db_size_in_use < 0.95 * QUOTA, "a compaction")
+        wait_for(lambda: compacted(kv) and kv.status().db_size_in_use < 0.9 * QUOTA, "a compaction")
 
-        assert revisions[70] < compacted(kv) < revisions[80]
+        assert revisions[65] < compacted(kv) < revisions[75]
 
 
 @pytest.mark.parametrize(("count", "is_compacted"), [(40, False), (500, True)], ids=["3 MiB", "40 MiB"])

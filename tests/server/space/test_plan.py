@@ -33,10 +33,10 @@ def facts_of(size, more):
 
 CASES = {
     "room is left": (790, CACHE | LIMITED | counted(700), Action.NONE),
-    "history stays while writes have room": (925, counted(700), Action.NONE),
-    "it is counted ahead": (940, {}, Action.COUNT),
-    "but stays": (940, counted(700), Action.NONE),
-    "no flag": (955, counted(700), Action.COMPACT),
+    "history stays while writes have room": (875, counted(700), Action.NONE),
+    "it is counted ahead": (890, {}, Action.COUNT),
+    "but stays": (890, counted(700), Action.NONE),
+    "no flag": (905, counted(700), Action.COMPACT),
     "a short history goes early": (810, SHORT | counted(700), Action.COMPACT),
     "a deletion can be undone": (965, counted(280) | {"live_bytes": 960}, Action.NONE),
     "later writes need its room": (980, counted(280) | {"live_bytes": 960}, Action.COMPACT),
@@ -100,7 +100,7 @@ def test_evictable_writes_slow_down_only_while_a_compaction_is_overdue(least, si
 
 
 @pytest.mark.parametrize(
-    ("size", "more", "wanted"), [(955, {}, 25), (1100, {}, 170), (1000, ALARM, 110), (810, CACHE, 47.5)]
+    ("size", "more", "wanted"), [(905, {}, 25), (1100, {}, 220), (1000, ALARM, 110), (810, CACHE, 47.5)]
 )
 def test_only_the_history_is_counted_that_writes_need(size, more, wanted):
     assert facts_of(size, more).wanted_bytes == pytest.approx(wanted)
