@@ -41,7 +41,7 @@ class Revoked:
     @property
     def notes(self) -> list[str]:
         notes = [f"these logins were revoked later, and stay revoked: {', '.join(sorted(self.logins))}"]
-        gap = "a later part of the archive is missing, and might revoke more logins: check raftkv login list"
+        gap = "a later part of the archive is missing or was not read, and might revoke more logins: check raftkv login list"
         return [*(notes if self.logins else []), *([] if self.is_complete else [gap])]
 
 
@@ -99,7 +99,7 @@ def _users_in_last_base(
         state = empty_directory(Path(directory, "state"))
         try:
             machine = open_base(archive, span.timeline, span.bases[-1], state, progress)
-        except (BackupError, StorageError):  # The restore does not depend on it, and gets a note instead.
+        except (BackupError, StorageError, OSError):  # The restore does not depend on it, and gets a note instead.
             return None
         try:
             is_same_history = machine.records.table.branches == earlier.records.table.branches

@@ -15,8 +15,9 @@ from tempfile import mkdtemp
 import pytest
 
 import raftkv
-from raftkv.backup import ownership, process
+from raftkv.backup import ownership, process, revoked
 from raftkv.backup.archive import Archive, segment_name
+from raftkv.backup.bases import empty_directory
 from raftkv.backup.board import Board
 from raftkv.net.caller import Caller, Timeouts
 from raftkv.net.secret_certificates import root_tls
@@ -141,3 +142,20 @@ def test_a_revocation_while_no_backup_ran_is_found_in_the_next_snapshot(site, sh
     restore(site, good)
 
     assert logins(site) == [other.stem]
+
+
+@pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs /dev/full")
+def test_a_disk_without_room_for_the_later_snapshot_stops_no_restore(site, shop, monkeypatch):
+    def on_full_disk(state):
+        state.with_name(f"{state.name}.db").symlink_to("/dev/full")  # The snapshot is downloaded to this file.
+        return empty_directory(state)
+
+    with site.root() as root, backing_up(site):
+        good = root.put("shop/price", "10").revision
+    site.as_root("login", "revoke", "shop")
+    begin_timeline(site)
+    with backing_up(site):
+        pass
+    monkeypatch.setattr(revoked, "empty_directory", on_full_disk)
+
+    assert "check raftkv login list" in restore(site, good)
