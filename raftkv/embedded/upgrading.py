@@ -42,14 +42,14 @@ def _order(version: str) -> tuple[float, ...]:
     return int(major), int(minor), int(patch or 0), int(candidate) if candidate else math.inf, int(build or 0)
 
 
-def take_turn(kv: Client, member: str, *, has_others: bool, environment: Mapping[str, str]) -> bool:
+def take_turn(kv: Client, member: str, *, may_pause: bool, environment: Mapping[str, str]) -> bool:
     """Return whether the member may be stopped now. If the result is True, no other host stops its member until
     `end_turn` is called.
 
     Args:
         kv: a client that is connected to the member.
         member: name of the member.
-        has_others: whether the cluster has members on other hosts.
+        may_pause: whether the member may stop although the cluster cannot continue without it, as on a single host.
         environment: environment variables for `raftkv doctor`, which checks the cluster.
 
     Raises:
@@ -57,7 +57,7 @@ def take_turn(kv: Client, member: str, *, has_others: bool, environment: Mapping
     """
     if kv.create(KEY, member, ttl=KEY_TTL_S) is None:
         return False
-    if not has_others:
+    if may_pause:
         return True
     command = [sys.executable, "-P", "-m", "raftkv", "--endpoints", kv.endpoints[0], "doctor", "--may-stop", member]
     try:

@@ -162,6 +162,20 @@ def test_reloads_rotate_the_secret_and_a_host_waits_for_a_peer_that_has_missed_a
     assert workers[0].ask("kv.exists(lock.key), lock.lost.is_set()") == "(True, False)"
 
 
+def test_reloads_rotate_the_secret_of_two_hosts_although_neither_can_be_spared(applications, tmp_path):
+    port, old = free_port(), Secret.create()
+    addresses, both = [f"127.0.0.{number}:{port}" for number in (2, 3)], old.with_successor()
+    workers = start_hosts(applications, tmp_path, addresses, range(2), secret=old.text)
+    assert [one.line() for one in workers] == ["ready"] * 2
+
+    for secret in (both, both.newest()):
+        former, workers = workers, start_hosts(applications, tmp_path, addresses, range(2), secret=secret.text)
+        assert [one.line() for one in workers] == ["ready"] * 2
+        assert [one.end() for one in former] == [0, 0]
+
+        wait_for(lambda: {lines_of(tmp_path / host) for host in "01"} == {secret.fingerprints}, "the step")  # noqa: B023
+
+
 def lines_of(home):
     """Return the fingerprints of the secret of the member that is ready; None if there is none."""
     with suppress(OSError, ValueError), socket.socket(socket.AF_UNIX) as worker:
