@@ -15,6 +15,7 @@ Source: https://protobuf.dev/programming-guides/json/, and the options in server
 
 from __future__ import annotations
 
+import base64
 import binascii
 import json
 import re
@@ -127,17 +128,20 @@ def _text(field: FieldDescriptor, value: Any) -> str:
 
 
 def _base64(field: FieldDescriptor, value: Any) -> str:
-    """Return valid base64. The given one may have the alphabet for URLs, line breaks, and no padding."""
+    """Return valid base64 with the alphabet for URLs. The given one may have either alphabet, line breaks, and no padding.
+
+    `json_format` calls `urlsafe_b64decode`. From Python 3.15 on, that warns that it will discard `+` and `/`.
+    """
     with suppress(ValueError):
         if isinstance(value, list) and all(item is None or isinstance(item, Number) for item in value):
-            return binascii.b2a_base64(bytes(int(item or 0) for item in value), newline=False).decode()
+            return base64.urlsafe_b64encode(bytes(int(item or 0) for item in value)).decode()
         if type(value) is str:
             text = value.replace("\r", "").replace("\n", "").replace("-", "+").replace("_", "/")
             if not text.endswith("="):
                 text += "=" * (-len(text) % 4)
             binascii.a2b_base64(text, strict_mode=True)
             if len(text) % 4 == 0:  # Even the strict mode accepts too much padding.
-                return text
+                return text.replace("+", "-").replace("/", "_")
     raise _invalid(field, "a string in base64")
 
 
