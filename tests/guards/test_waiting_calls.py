@@ -12,6 +12,7 @@ import pytest
 from raftkv.errors import Outcome, PermissionDenied, Unauthenticated, Unavailable
 from raftkv.net.listeners.exchange import Identity
 from raftkv.node.membership.members import Members
+from raftkv.node.user_changes import may_change_users
 from raftkv.pb import paths, peer_pb2, rpc_pb2, store_pb2
 from raftkv.server.auth import access
 from raftkv.server.auth.access import Access
@@ -185,6 +186,7 @@ async def test_a_deletion_that_is_only_in_the_leaders_log_stops_a_change_of_memb
             deletions.append(
                 node.submit_then(commands(store_pb2.Command(auth=DELETION)), 1, id, **options, caller=THE_NODE)
             )
+            await eventually(lambda: may_change_users(node.raft, after=found[1]))  # A busy node only queues it.
         return found
 
     asked = store_pb2.MemberChange(add=LEARNER.add, caller=store_pb2.Caller(user="admin", auth_revision=ALWAYS_VALID))
