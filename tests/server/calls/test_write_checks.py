@@ -10,11 +10,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftkv.errors import Code, RequestError
+from raftkv.errors import NO_SPACE, TOO_MANY_REQUESTS, Code, RequestError
 from raftkv.node.health.serving import Serving
 from raftkv.node.requests.cost_scheduler import ReadSets
 from raftkv.pb import paths, rpc_pb2, store_pb2
-from raftkv.pb.evictable import EVICTABLE_LEASES
+from raftkv.pb.evictable import EVICTABLE_LEASES, SMALL_BYTES_MAX
 from raftkv.pb.txns import Deletion
 from raftkv.server.calls import long_reads
 from raftkv.server.calls.call_groups import RequestGroup
@@ -37,11 +37,12 @@ RANGE_DELETION = store_pb2.Command(delete_range={"key": b"a", "range_end": b"b"}
 class Store:
     """The services, with a node that records its submissions, and a keeper whose waits end when `has_room` is set."""
 
-    def __init__(self, *, is_making_room=False, is_evicting=False):
+    def __init__(self, *, is_making_room=False, is_evicting=False, waits_in_vain=False):
         self.has_room = asyncio.Event()
         self.applies = asyncio.Event()
         self.applies.set()
         self.waits = 0
+        self._waits_in_vain = waits_in_vain
         self.keys = []
         self.read_sets = []
         self.deadlines = []
@@ -58,7 +59,7 @@ class Store:
             wait_for_room=self._wait,
         )
         limits = WriteChecks(
-            request_bytes_max=1000,
+            request_bytes_max=SMALL_BYTES_MAX + 1000,
             txn_ops_max=10,
             space=space,
             is_making_room=lambda: is_making_room and not self.has_room.is_set(),
@@ -68,8 +69,9 @@ class Store:
 
     async def _wait(self, *_, **__):
         self.waits += 1
-        await self.has_room.wait()
-        return False
+        if not self._waits_in_vain:
+            await self.has_room.wait()
+        return self._waits_in_vain
 
     async def _submit(self, commands, count, *, timeout_s, read_sets, **_):
         self.read_sets.append(read_sets)
@@ -109,6 +111,13 @@ async def test_the_wait_for_room_counts_against_the_deadline(route):
 
     assert await put == [""]
     assert store.deadlines[0] < latest + 0.19
+
+
+@pytest.mark.parametrize(("lease", "error"), [(0, TOO_MANY_REQUESTS), (EVICTABLE_LEASES[0], NO_SPACE)])
+async def test_after_a_wait_in_vain_only_a_cache_is_told_to_drop_its_large_value(route, lease, error):
+    large = store_pb2.Command(put={"key": b"large", "value": bytes(SMALL_BYTES_MAX + 1), "lease": lease})
+
+    assert await route(Store(is_making_room=True, waits_in_vain=True), large) == [error]
 
 
 async def test_an_invalid_put_does_not_wait_for_room(route):
