@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Any, Final
 
-from raftkv.client.operation import Operation
+from raftkv.client.operation import OPEN_SESSION, Operation
 from raftkv.client.transport.connection import Connection
 
 NEVER: Final = float("inf")
@@ -71,9 +71,13 @@ class OperationQueue:
             self.earliest = operation.deadline
 
     def put_back(self, operations: Sequence[Operation[Any]]) -> None:
-        """Put operations back at the front of the queue in their original order, even if the queue is full."""
+        """Put operations back at the front of the queue in their original order, even if the queue is full.
+
+        The request for a session stays first, because a write in front of it would wait for it until the deadline.
+        """
         for operation in reversed(operations):
-            (self._renewals if operation.kind.renews else self._operations).appendleft(operation)
+            queue = self._renewals if operation.kind.renews else self._operations
+            queue.insert(1 if queue and queue[0].kind is OPEN_SESSION else 0, operation)
             self.bytes += len(operation.request)
             self.earliest = min(self.earliest, operation.deadline)
 
