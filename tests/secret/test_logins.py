@@ -68,6 +68,13 @@ def test_a_login_can_be_given_as_text_which_no_output_quotes(running, shop, tmp_
     assert not [one for one in (imported, as_flag, damaged) if "BEGIN" in one.stdout + one.stderr]
 
 
+def test_a_login_in_the_place_of_the_endpoints_is_not_quoted(shop):
+    with pytest.raises(raftkv.ConfigError, match="a login, a user and a password are given separately") as refusal:
+        raftkv.connect(shop.read_text())
+
+    assert "PRIVATE KEY" not in str(refusal.value)
+
+
 def test_another_secret_is_named_and_a_stopped_member_is_not_blamed_on_it(running, tmp_path):
     other, endpoints = Secret.create(), f"--endpoints={running.endpoints}"
     login = login_pem(other, "shop.0123456789abcdef", [running.endpoints]).decode()
