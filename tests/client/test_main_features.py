@@ -3,12 +3,12 @@
 import inspect
 import itertools
 import queue
-from contextlib import asynccontextmanager
 
 import pytest
 
 import raftkv
 import raftkv.aio
+from tests.client.test_tracing import block
 from tests.support import WAIT_S
 
 NUMBERS = itertools.count()
@@ -30,18 +30,6 @@ async def done(result):
 
 async def first(items):
     return await anext(aiter(items)) if hasattr(items, "__aiter__") else next(iter(items))
-
-
-@asynccontextmanager
-async def entered(manager):
-    if inspect.iscoroutine(manager):
-        manager = await manager
-    if hasattr(manager, "__aenter__"):
-        async with manager as value:
-            yield value
-    else:
-        with manager as value:
-            yield value
 
 
 async def test_keys_are_written_read_listed_and_deleted(kv):
@@ -85,7 +73,7 @@ async def order_in_asyncio(attempt):
 
 
 async def test_a_watch_reports_a_change(kv):
-    async with entered(kv.watch(prefix="config/")) as events:
+    async with block(kv.watch(prefix="config/")) as events:
         written = await done(kv.put("config/mode", "blue"))
         batch = await first(events)
 
@@ -93,14 +81,14 @@ async def test_a_watch_reports_a_change(kv):
 
 
 async def test_a_mirror_shows_a_registration(kv):
-    async with entered(kv.mirror("running/")) as running, entered(kv.register("running/web", "up", ttl=60)):
+    async with block(await done(kv.mirror("running/"))) as running, block(kv.register("running/web", "up", ttl=60)):
         await done(running.wait(revision=(await done(kv.require("running/web"))).mod_revision, timeout=WAIT_S))
 
         assert dict(running) == {"web": "up"}
 
 
 async def test_a_key_ends_with_its_lease_and_a_key_with_a_ttl_stays(kv):
-    async with entered(kv.lease(60)) as lease:
+    async with block(kv.lease(60)) as lease:
         await done(kv.put("alive", "", lease=lease))
         await done(kv.put("session", "", ttl=3600))
 
@@ -109,7 +97,7 @@ async def test_a_key_ends_with_its_lease_and_a_key_with_a_ttl_stays(kv):
 
 
 async def test_the_fence_of_a_lock_holds_until_its_release(kv):
-    async with entered(kv.lock("deploy", ttl=60)) as lock:
+    async with block(kv.lock("deploy", ttl=60)) as lock:
         fenced = kv.txn().when(lock.fence).then(kv.op.put("deployed", ""))
         assert (await done(fenced.commit())).succeeded
 
@@ -117,7 +105,7 @@ async def test_the_fence_of_a_lock_holds_until_its_release(kv):
 
 
 async def test_the_only_candidate_of_an_election_leads(kv):
-    async with entered(kv.election("primary", ttl=60)) as election:
+    async with block(kv.election("primary", ttl=60)) as election:
         await done(election.campaign("me"))
 
         assert (election.is_leader, (await done(election.leader())).text) == (True, "me")
@@ -127,7 +115,7 @@ async def test_a_job_is_finished_together_with_its_result(kv):
     squares = kv.queue("squares")
     job_id = await done(squares.put(12))
 
-    async with entered(await done(squares.get(timeout=WAIT_S))) as job:
+    async with block(await done(squares.get(timeout=WAIT_S))) as job:
         await done(job.done(kv.op.put("result", job.json() ** 2)))
 
     await done(squares.wait(job_id, timeout=WAIT_S))
