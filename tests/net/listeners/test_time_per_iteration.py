@@ -28,6 +28,8 @@ from raftkv.pb.services import methods
 from tests.net.listeners.test_http2_protocol import PUT, WATCH, Wire, answer_nothing
 from tests.support import PROGRAM_S, eventually
 
+pytestmark = [pytest.mark.long, pytest.mark.each_python]
+
 LOGIN = methods()["etcdserverpb.Auth"]["Authenticate"]
 STREAMS_PER_ITERATION = int(ITERATION_S / NEW_STREAM_S) + 1
 

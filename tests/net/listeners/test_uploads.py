@@ -47,6 +47,8 @@ from raftkv.system.memory_budget import QUEUE_BYTES_MAX, MemoryBudget, Room, Use
 from tests.rigs.memory_loads import Target, as_json
 from tests.support import eventually, free_port
 
+pytestmark = [pytest.mark.long, pytest.mark.each_python]
+
 REQUEST = bytes(60_000)
 SIZE_BYTES = 20 * len(REQUEST)
 WAIT_S = 20.0

@@ -47,6 +47,8 @@ from tests.state.machine.support import (
 from tests.state.machine.test_plain_puts import with_session_number
 from tests.state.machine.test_short_ways import comparable, other_commands, random_key
 
+pytestmark = [pytest.mark.long, pytest.mark.each_python]
+
 Command = store_pb2.Command
 LONG_KEY = b"x" * (KEY_BYTES_MAX + 1)
 

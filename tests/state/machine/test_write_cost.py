@@ -26,6 +26,8 @@ from tests.state.machine.support import OWN_PROPOSER, apply, batch, delete, open
 from tests.state.machine.test_small_work import raise_version
 from tests.versions.programs.random_log import Requests
 
+pytestmark = [pytest.mark.long, pytest.mark.each_python]
+
 LIMIT = 300
 MANY, FEW = {"key": b"many/", "range_end": b"many0"}, {"key": b"many/000", "range_end": b"many/005"}
 LARGE, AROUND_LARGE = {"key": b"large"}, {"key": b"l", "range_end": b"m"}
