@@ -151,10 +151,12 @@ def test_the_page_of_a_member_that_stays_cut_off_shows_a_former_login_only_empty
     site.take_rights_away()
     endpoint, token = site.cluster.endpoint(site.member), site.logins["deleted"].token
 
-    queues, locks = (on_page(endpoint, name, QUESTION, token) for name in ("queues", "locks"))
+    queues, locks = (on_page(endpoint, name, QUESTION | {"text": ""}, token) for name in ("queues", "locks"))
+    filtered = on_page(endpoint, "locks", QUESTION, token)
 
     assert not locks().is_served  # The key with a lease looks like a lock.
     assert not json.loads(queues().content)["rows"]
+    assert not json.loads(filtered().content)["rows"]
 
 
 @both_logins

@@ -224,6 +224,7 @@ ALLOWED = {
     "transport/failure_detection.py": ["open_connection"] * 2,
     "startup/reachable.py": ["connect"],
     "startup/free_ports.py": ["bind"],
+    "cli/page/link.py": ["HTTPConnection"],
     # This replaces the lookup of botocore.
     "net/s3.py": ["create_client", "create_connection", "create_connection"],
 }
