@@ -107,7 +107,9 @@ class Pool:
         )
         self._children: WeakSet[Pool] = WeakSet()
         self._check: ClusterCheck = parent._check if parent else ClusterCheck(access, self._in_use)
-        self._next = 0
+        self._found = ""
+        """The endpoint that has answered first in the last search."""
+        self._next = self._place_of(parent._found) if parent else 0
         self._attempts: dict[str, asyncio.Task[None]] = {}
         self._has_tried = False
         self._doubted_at = -math.inf
@@ -135,7 +137,7 @@ class Pool:
         return not all(lease.is_over for lease in self.leases)
 
     def another(self) -> Pool:
-        """Return a pool for the same endpoints with its own connections."""
+        """Return a pool for the same endpoints with its own connections. It begins where this one's last search ended."""
         child = Pool(self._access, self._limits, self)
         self._children.add(child)
         return child
@@ -405,6 +407,7 @@ class Pool:
         if former is not None:
             self._lose(former)
         self._use(connection)
+        self._found = connection.address
         self.silence.connected(connection.connect_s)
         log.info("connected to %s", connection.address)
         if former is not None:
