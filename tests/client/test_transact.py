@@ -263,6 +263,10 @@ async def test_transact_adds_no_job_if_its_function_raises(endpoint, name):
         assert {state: count for state, count in (await queue.counts()).items() if count} == {"delayed": 1}
 
 
-def test_transact_refuses_the_queue_of_another_namespace(kv, endpoint, name):
-    with raftkv.connect(endpoint, namespace=f"{name}/") as other, pytest.raises(raftkv.ConfigError, match="namespace"):
+def test_transact_refuses_the_queue_of_another_namespace(open_node):
+    with (
+        raftkv.connect(open_node) as kv,
+        raftkv.connect(open_node, namespace="other/") as other,
+        pytest.raises(raftkv.ConfigError, match="namespace"),
+    ):
         kv.transact(lambda attempt: attempt.add_job(other.queue("jobs"), "lost"))
